@@ -48,7 +48,7 @@ from tondo.app.terminal.repeated_options import repeated_option_warnings
 from tondo.examples.bench import command as bench
 from tondo.examples.demo import command as demo
 from tondo.features.errors import is_transient
-from tondo.features.system.boundary import Unexpected, is_from_user_code, summary_of, wrapped
+from tondo.features.system.boundary import Unexpected, is_from_user_code, summary_of, wrap_error
 
 DONE, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
@@ -165,7 +165,7 @@ def run(arguments: Sequence[str]) -> int:
     command = [argument for argument in arguments if argument != "--debug"]
     logging.getLogger("tondo").setLevel(logging.DEBUG if debug else logging.NOTSET)
     try:
-        with new_session(_name_of(command)):
+        with new_session(_command_name(command)):
             for warning in repeated_option_warnings(_tree(), command):
                 note(f"Warning: {warning}")
             result = _tree()(args=command, prog_name="tondo", standalone_mode=False)
@@ -182,7 +182,7 @@ def run(arguments: Sequence[str]) -> int:
         return INTERRUPTED
 
 
-def _name_of(arguments: Sequence[str]) -> str:
+def _command_name(arguments: Sequence[str]) -> str:
     """Returns the command name in the arguments, such as ``tondo keys create``."""
     words, group = ["tondo"], _tree()
     for word in arguments:
@@ -195,14 +195,14 @@ def _name_of(arguments: Sequence[str]) -> str:
 def _report(error: Exception) -> int:
     """Prints the error and its hint; returns the exit code."""
     if isinstance(error, typer.TyperException):
-        return _report_misuse(error)
+        return _report_usage_error(error)
     if isinstance(error, BrokenPipeError):
         # The reader closed the pipe, as `head` does; that is not an error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return DONE
     if isinstance(error, typer.Abort):
         _print_error("aborted: nothing was changed", "Answer y, or pass --yes.")
-    elif not isinstance(tondo_error := wrapped(error), Unexpected):
+    elif not isinstance(tondo_error := wrap_error(error), Unexpected):
         _print_error(tondo_error.what, tondo_error.hint)
     elif tondo_error is not error and is_from_user_code(error):
         traceback.print_exception(error)
@@ -212,7 +212,7 @@ def _report(error: Exception) -> int:
     return WRONG_USAGE if isinstance(error, Usage | SettingsError) else FAILED
 
 
-def _report_misuse(error: typer.TyperException) -> int:
+def _report_usage_error(error: typer.TyperException) -> int:
     """Reports unknown options, missing arguments and the like.
 
     For a group without a command this is the group's help.

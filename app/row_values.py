@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import re
 
-_LEFT_OUT = "(details not recorded)"
-_ABOUT_DATA = re.compile(
+_REDACTED = "(details not recorded)"
+_ROW_DATA_PATTERN = re.compile(
     r"""(
         \bcolumn\ (?:'[^']*'|"[^"]*")(?:,\ row\ \d+|\ is\ not\ \S+|\ mixes\ types)?:\  # a bad value
         | \ cannot\ be\ read\ as\ [\w ]+:\  # parsers quote the line
@@ -29,14 +29,14 @@ _FOREIGN_ERROR = re.compile(r"\b([A-Z]\w*(?:Error|Exception)|Arrow[A-Z]\w+): .*"
 
 def without_row_values(text: str) -> str:
     """Redacts row values for a status or alert, keeping the names needed to act on it."""
-    text = _ABOUT_DATA.sub(rf"\1{_LEFT_OUT}", text)
-    return _BAD_VALUE.sub(lambda error: _without_quoted(error[0]), text)
+    text = _ROW_DATA_PATTERN.sub(rf"\1{_REDACTED}", text)
+    return _BAD_VALUE.sub(lambda error: _redact_quoted(error[0]), text)
 
 
 def without_any_values(text: str) -> str:
     """Redacts row values, quoted strings and third-party error text for the audit log."""
-    return _without_quoted(_FOREIGN_ERROR.sub(r"\1", without_row_values(text)))
+    return _redact_quoted(_FOREIGN_ERROR.sub(r"\1", without_row_values(text)))
 
 
-def _without_quoted(text: str) -> str:
+def _redact_quoted(text: str) -> str:
     return _COLUMN_OR_QUOTED.sub(lambda match: match["column"] or "'…'", text)

@@ -42,7 +42,7 @@ def install() -> None:
         return
     sys.meta_path.insert(0, _ShortNames())
     for name, module in list(sys.modules.items()):
-        if name.partition(".")[0] in PACKAGES and _is_ours(module):
+        if name.partition(".")[0] in PACKAGES and _is_tondo_module(module):
             sys.modules[name] = importlib.import_module(_full_name(name))
 
 
@@ -57,10 +57,10 @@ class _ShortNames:
         if package not in PACKAGES and (package != "tondo" or _full_name(name) == name):
             return None
         if name == package:
-            user_spec = self._of_the_user(name)
+            user_spec = self._find_user_package(name)
             if user_spec is not None:
                 return user_spec
-        elif not _is_ours(sys.modules.get(package)):
+        elif not _is_tondo_module(sys.modules.get(package)):
             return None
         from importlib.util import find_spec, spec_from_loader
 
@@ -84,7 +84,7 @@ class _ShortNames:
         code: CodeType | None = loader.get_code(_full_name(name)) if loader else None  # type: ignore[attr-defined]
         return code
 
-    def _of_the_user(self, name: str) -> ModuleSpec | None:
+    def _find_user_package(self, name: str) -> ModuleSpec | None:
         search_paths = [path for path in sys.path if os.path.abspath(path) != _ROOT]
         for finder in sys.meta_path:
             spec = None if finder is self else finder.find_spec(name, search_paths)
@@ -107,6 +107,6 @@ def _has_code(folders: Sequence[str] | None) -> bool:
     return any(name.endswith(".py") for folder in folders or () for name in os.listdir(folder))
 
 
-def _is_ours(module: ModuleType | None) -> bool:
+def _is_tondo_module(module: ModuleType | None) -> bool:
     path = getattr(module, "__file__", None) or ""
     return path.startswith(_ROOT + os.sep)

@@ -21,26 +21,26 @@ _PRESENT = range(10**15, 4 * 10**15)
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 
-def written(moment: int) -> str:
+def format_time(moment: int) -> str:
     """Formats UTC µs as RFC 3339. Raises BadInput outside the years 1 to 9999."""
     try:
-        return _text(moment)
+        return _to_rfc3339(moment)
     except OverflowError:
         raise BadInput(f"{moment} µs since 1970 is outside the years 1 to 9999") from None
 
 
-def _text(moment: int) -> str:
+def _to_rfc3339(moment: int) -> str:
     return (_EPOCH + timedelta(microseconds=moment)).isoformat().replace("+00:00", "Z")
 
 
-def read_moment(text: str, zone: str | None = None) -> int:
+def parse_time(text: str, zone: str | None = None) -> int:
     """Parses an RFC 3339 string or a number of microseconds into UTC µs.
 
     A date such as 2013-11-01Z means the start of that day. ``zone`` is the default time zone.
     Raises BadInput if the time is invalid or has no zone.
     """
     if _NUMBER.fullmatch(text):
-        return _checked(check_microseconds(int(text)))
+        return _validate_year(check_microseconds(int(text)))
     try:
         moment = datetime.fromisoformat(_ZONED_DAY.sub(r"\1T00:00:00Z", text))
     except ValueError:
@@ -66,7 +66,7 @@ def check_microseconds(moment: int) -> int:
         if int(moment) * unit in _PRESENT and not is_duration(moment):
             raise BadInput(
                 f"{moment} looks like {name} since 1970, but a number is read as microseconds",
-                f"Write {written(moment * unit)}.",
+                f"Write {format_time(moment * unit)}.",
             )
     return moment
 
@@ -88,7 +88,7 @@ def read_span(text: str) -> tuple[int, int]:
     Raises BadInput for anything else, or if the end is not after the start.
     """
     if day := _DAY.fullmatch(text):
-        start = read_moment(f"{day[1]}Z")
+        start = parse_time(f"{day[1]}Z")
         return start, start + DAY
     parts = text.split("/")
     if len(parts) != 2:
@@ -105,29 +105,29 @@ def read_span(text: str) -> tuple[int, int]:
 def _read_bound(text: str) -> int:
     """Parses a time into µs. A UTC date means its first microsecond."""
     day = _DAY.fullmatch(text)
-    return read_moment(f"{day[1]}Z" if day else text)
+    return parse_time(f"{day[1]}Z" if day else text)
 
 
 def read_as_of(text: str) -> int:
     """Parses a time into µs. A UTC date means its last microsecond."""
-    return read_span(text)[1] - 1 if _DAY.fullmatch(text) else read_moment(text)
+    return read_span(text)[1] - 1 if _DAY.fullmatch(text) else parse_time(text)
 
 
-def _checked(moment: int) -> int:
+def _validate_year(moment: int) -> int:
     """Returns the time; raises BadInput outside the years 1 to 9999."""
-    written(moment)
+    format_time(moment)
     return moment
 
 
 def read_duration(text: str) -> int:
     """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
-    micros = read_length(text)
+    micros = read_duration_or_zero(text)
     if not micros:
         raise BadInput(f"{text!r} is not a duration above zero", _DURATION_HINT)
     return micros
 
 
-def read_length(text: str) -> int:
+def read_duration_or_zero(text: str) -> int:
     """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
     match = _LENGTH.fullmatch(text.strip())
     if match is None:

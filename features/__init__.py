@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.system.lazy import names_of
+from tondo.features.system.lazy import lazy_exports
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
@@ -108,7 +108,7 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
-    __getattr__, __dir__ = names_of(
+    __getattr__, __dir__ = lazy_exports(
         "tondo.features",
         {
             "language.aggregations": "Aggregation approx_distinct approx_quantiles count "

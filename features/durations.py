@@ -20,7 +20,7 @@ DAY = 24 * HOUR
 FOREVER = 1 << 63
 CALENDAR = 3_652_059 * DAY
 """The years 1 to 9999: the longest duration allowed."""
-_TIMES_FROM = 10**14
+_MIN_TIMESTAMP = 10**14
 """In a sum with a duration, a plain number this large is a timestamp (after 1973)."""
 
 _Operation = Callable[[Any, Any], Any]
@@ -53,7 +53,7 @@ def _unit(number: Any) -> int:
 def _sum(operation: _Operation, a: Any, b: Any) -> Any:
     """Applies ``+``, ``-`` or ``%``, preserving the unit."""
     result = operation(plain(a), plain(b))
-    is_time = any(not is_duration(each) and each >= _TIMES_FROM for each in (a, b))
+    is_time = any(not is_duration(each) and each >= _MIN_TIMESTAMP for each in (a, b))
     return result if is_time else _with_unit(result, max(_unit(a), _unit(b)))
 
 
@@ -62,17 +62,17 @@ def _product(operation: _Operation, a: Any, b: Any) -> Any:
     length, factor = (a, b) if is_duration(a) else (b, a)
     if is_duration(factor):  # an integer is too large to pass for a number of seconds
         return DurationPower(result) if isinstance(result, float) else result
-    return _scaled(result, length, 1 / float(factor) if factor else 1)
+    return _with_scaled_unit(result, length, 1 / float(factor) if factor else 1)
 
 
 def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(plain(a), plain(b))
     if operation is operator.truediv and not is_duration(a) and 0 < abs(a) < SECOND:
         return DurationPower(result)  # a larger number may be a length or a time in µs
-    return result if is_duration(b) else _scaled(result, a, float(b))
+    return result if is_duration(b) else _with_scaled_unit(result, a, float(b))
 
 
-def _scaled(result: Any, length: Any, divisor: float) -> Any:
+def _with_scaled_unit(result: Any, length: Any, divisor: float) -> Any:
     """Attaches the unit to a scaled duration, unless it is in seconds, like ``days(7) / 1e6``."""
     unit = _unit(length) * divisor
     if is_multiple(unit, SECOND):
@@ -94,7 +94,7 @@ def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]
         if is_time and operation not in (operator.mul, operator.pow):
             return operation(*(_as_operand(each, other) for each in (a, b)))
         if getattr(other, "shape", None) == () and other.dtype.kind not in "iuf":
-            return _plainly(operation, a, b)
+            return _apply_without_unit(operation, a, b)
         return rule(operation, a, b) if isinstance(other, Real) else NotImplemented
 
     return lambda a, b: apply(a, b, b), lambda b, a: apply(a, b, a)
@@ -112,7 +112,7 @@ def _as_operand(value: Any, other: Any) -> Any:
     return timedelta(microseconds=plain(value)) if isinstance(other, date) else value
 
 
-def _plainly(operation: _Operation, a: Any, b: Any) -> Any:
+def _apply_without_unit(operation: _Operation, a: Any, b: Any) -> Any:
     return operation(plain(a), plain(b))
 
 
@@ -129,15 +129,18 @@ class _Arithmetic:
     __truediv__, __rtruediv__ = _methods(_quotient, operator.truediv)
     __floordiv__, __rfloordiv__ = _methods(_quotient, operator.floordiv)
     # NumPy's scalars also defer these operators to the duration, and `int` cannot handle them.
-    __lt__, __gt__ = _methods(_plainly, operator.lt)
-    __le__, __ge__ = _methods(_plainly, operator.le)
-    __eq__, __ne__ = _methods(_plainly, operator.eq)[0], _methods(_plainly, operator.ne)[0]
-    __divmod__, __rdivmod__ = _methods(_plainly, divmod)
+    __lt__, __gt__ = _methods(_apply_without_unit, operator.lt)
+    __le__, __ge__ = _methods(_apply_without_unit, operator.le)
+    __eq__, __ne__ = (
+        _methods(_apply_without_unit, operator.eq)[0],
+        _methods(_apply_without_unit, operator.ne)[0],
+    )
+    __divmod__, __rdivmod__ = _methods(_apply_without_unit, divmod)
 
     def __hash__(self) -> int:
         return hash(plain(self))
 
-    __pow__ = _methods(_plainly, operator.pow)[0]
+    __pow__ = _methods(_apply_without_unit, operator.pow)[0]
 
     def __neg__(self) -> Any:
         return _with_unit(-plain(self), _unit(self))

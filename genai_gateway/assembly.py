@@ -7,17 +7,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from tondo.genai_gateway.caching.cache import MemoryCache
-from tondo.genai_gateway.caching.layer import Cached
+from tondo.genai_gateway.caching.layer import CacheLayer
 from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.clouds import open_authentication
 from tondo.genai_gateway.config import GatewayConfig, ProviderConfig
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.gateway import Gateway
-from tondo.genai_gateway.guardrails.layer import Guarded
+from tondo.genai_gateway.guardrails.layer import GuardrailLayer
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Doorkeeper
+from tondo.genai_gateway.keys import KeyAuthenticator
 from tondo.genai_gateway.money.allowance import Allowance
-from tondo.genai_gateway.money.layer import Metered
+from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.money.tokens import open_tokenizer
@@ -28,8 +28,8 @@ from tondo.genai_gateway.providers.anthropic import AnthropicAdapter, VertexClau
 from tondo.genai_gateway.providers.gemini import GeminiAdapter, VertexGemini
 from tondo.genai_gateway.providers.openai import OpenAIAdapter, azure_address
 from tondo.genai_gateway.providers.responses import ResponsesAdapter
-from tondo.genai_gateway.records.record import Recorded, Recorder
-from tondo.genai_gateway.upstreams.addresses import checked_base_url
+from tondo.genai_gateway.records.record import Recorder, RecordingLayer
+from tondo.genai_gateway.upstreams.addresses import validate_base_url
 from tondo.genai_gateway.upstreams.backend import Backend, RemoteBackend
 from tondo.genai_gateway.upstreams.connection import HttpUpstream
 from tondo.genai_gateway.upstreams.credentials import open_secret
@@ -42,7 +42,7 @@ class GatewayParts:
     """A gateway's runtime dependencies, such as its authenticator, ledger and recorders."""
 
     replica: str
-    doorkeeper: Doorkeeper
+    doorkeeper: KeyAuthenticator
     ledger: Ledger
     recorders: Sequence[Recorder] = ()
     clock: Clock = field(default_factory=SystemClock)
@@ -64,13 +64,13 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
                 open_tokenizer(target.tokenizer)
     allowance = Allowance(parts.ledger, parts.replica, clock)
     dispatch = Dispatch(backends, clock)
-    cached = Cached(dispatch, MemoryCache(clock), clock)
-    guarded = Guarded(cached, config.policies, cached.forget)
+    cached = CacheLayer(dispatch, MemoryCache(clock), clock)
+    guarded = GuardrailLayer(cached, config.policies, cached.forget)
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
     prices = PriceTable(config.prices, urls)
-    metered = Metered(guarded, allowance, prices.price, config.projects)
-    handler = Recorded(metered, parts.recorders, clock)
-    reporting = _Reporting(allowance, parts, handler)
+    metered = MeteringLayer(guarded, allowance, prices.price, config.projects)
+    handler = RecordingLayer(metered, parts.recorders, clock)
+    reporting = _BackgroundTasks(allowance, parts, handler)
 
     async def close() -> None:
         await reporting.stop()
@@ -91,16 +91,16 @@ def _prompts(
     if store is None or features is None:
         return StoredPrompts(store) if store else None
     url, secret = (
-        checked_base_url(features.base_url, features.private),
+        validate_base_url(features.base_url, features.private),
         open_secret(features.secret),
     )
     return StoredPrompts(store, HttpFeatures(upstreams[features.private], url, secret))
 
 
-class _Reporting:
+class _BackgroundTasks:
     """The background tasks: reports to the ledger, and callbacks that run every second."""
 
-    def __init__(self, allowance: Allowance, parts: GatewayParts, recorded: Recorded) -> None:
+    def __init__(self, allowance: Allowance, parts: GatewayParts, recorded: RecordingLayer) -> None:
         self._allowance = allowance
         self._recorded = recorded
         self._parts = parts
@@ -122,15 +122,15 @@ class _Reporting:
         self._tasks = []
         self._recorded.write_due(is_final=True)
         await self._allowance.give_back()
-        self._work()
+        self._run_callbacks()
 
     async def _every_second(self) -> None:
         while self._parts.every_second:
             await self._parts.clock.wait(1.0)
             self._recorded.write_due()
-            self._work()
+            self._run_callbacks()
 
-    def _work(self) -> None:
+    def _run_callbacks(self) -> None:
         for callback in self._parts.every_second:
             callback()
 
@@ -144,7 +144,7 @@ def _backend(
         from tondo.genai_gateway.embedder import MiniLmBackend
 
         return MiniLmBackend(minilm_folder)
-    base_url = checked_base_url(config.base_url, config.private)
+    base_url = validate_base_url(config.base_url, config.private)
     secret = open_secret(config.secret)
     try:
         adapter = _adapter(config, base_url)
@@ -160,7 +160,7 @@ def _backend(
 
 def _adapter(config: ProviderConfig, base_url: str) -> Adapter:
     if config.schema == "anthropic":
-        return _claude(base_url)
+        return _claude_adapter(base_url)
     if config.schema == "converse":
         from tondo.genai_gateway.providers.bedrock import ConverseAdapter
 
@@ -176,7 +176,7 @@ def _adapter(config: ProviderConfig, base_url: str) -> Adapter:
     )
 
 
-def _claude(base_url: str) -> AnthropicAdapter:
+def _claude_adapter(base_url: str) -> AnthropicAdapter:
     """Returns the Claude adapter for a base URL: Vertex AI, Bedrock or Anthropic's own API."""
     if base_url.endswith("/publishers/anthropic/models"):
         return VertexClaude()

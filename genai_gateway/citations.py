@@ -44,10 +44,10 @@ class Page:
 
 def pages_in(extra: Extra, length: int) -> Iterator[Page]:
     """Yields the pages cited in a text part's extra fields. ``length`` is the text's length."""
-    for data in _listed(extra, "citations"):
+    for data in _object_list(extra, "citations"):
         if url := data.get("url") or data.get("source"):
             yield Page(str(url), str(data.get("title") or ""), 0, length)
-    for data in _listed(extra, "annotations"):
+    for data in _object_list(extra, "annotations"):
         citation = data.get("url_citation") or data
         if data.get("type") == "url_citation" and isinstance(citation, dict) and "url" in citation:
             start, end = (
@@ -56,7 +56,7 @@ def pages_in(extra: Extra, length: int) -> Iterator[Page]:
             yield Page(str(citation["url"]), str(citation.get("title") or ""), start, end)
 
 
-def uncited(extra: Extra) -> Extra:
+def strip_citations(extra: Extra) -> Extra:
     """Removes citations from extra fields, since other models do not accept them as input."""
     if not any(name in extra for name in _FIELDS):
         return extra
@@ -65,10 +65,10 @@ def uncited(extra: Extra) -> Extra:
 
 def is_translated(extra: Extra) -> bool:
     """Checks for citations translated by the gateway, which Anthropic would reject."""
-    return any(data.get("encrypted_index") == "" for data in _listed(extra, "citations"))
+    return any(data.get("encrypted_index") == "" for data in _object_list(extra, "citations"))
 
 
-def _listed(extra: Extra, name: str) -> list[Json]:
+def _object_list(extra: Extra, name: str) -> list[Json]:
     """Returns the objects in a list field, ignoring malformed values."""
     value = extra.get(name)
     return [each for each in value if isinstance(each, dict)] if isinstance(value, list) else []

@@ -23,9 +23,9 @@ from tondo.genai_gateway.errors import ConfigurationError, UpstreamFailed
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
 
 # Azure's library returns its cached token until five minutes before that token expires.
-_EARLY = 4 * MINUTE
-_LATE = 10 * SECOND
-_FOR_EVER = 2**63
+_RENEWAL_MARGIN = 4 * MINUTE
+_MIN_VALIDITY = 10 * SECOND
+_NEVER_EXPIRES = 2**63
 _BEDROCK = re.compile(r"(?:^|\.)(bedrock-[a-z-]+)\.([a-z0-9-]+)\.")
 _FOUNDRY = ".services.ai.azure.com"
 _GOOGLE_SCOPES = ["https://www.googleapis.com/auth/cloud-platform"]
@@ -43,10 +43,10 @@ def open_authentication(
     if provider.auth == "google":
         return Tokens(_google_tokens(secret), clock)
     if provider.auth == "aws" and secret.value:
-        key = Token({"authorization": f"Bearer {secret.value}"}, _FOR_EVER)
+        key = Token({"authorization": f"Bearer {secret.value}"}, _NEVER_EXPIRES)
         return Tokens(lambda: key, clock)
     if provider.auth == "aws":
-        return _Signatures(provider.base_url)
+        return _SigV4Authentication(provider.base_url)
     if provider.auth == "azure" and not secret.value:
         return Tokens(_entra_tokens(provider.base_url), clock)
     return None
@@ -73,9 +73,9 @@ class Tokens(Authentication):
         self._renewal: asyncio.Task[UpstreamFailed | None] | None = None
 
     async def headers(self, url: str, body: bytes) -> Mapping[str, str]:
-        if self._ends_within(_EARLY) and self._renewal is None:
+        if self._expires_within(_RENEWAL_MARGIN) and self._renewal is None:
             self._renewal = asyncio.create_task(self._renew())
-        if self._ends_within(_LATE) and self._renewal is not None:
+        if self._expires_within(_MIN_VALIDITY) and self._renewal is not None:
             # Other requests wait for this renewal, so it must survive a client disconnect.
             failure = await asyncio.shield(self._renewal)
             if failure is not None:
@@ -86,7 +86,7 @@ class Tokens(Authentication):
         token = self._token.headers.get("authorization", "").removeprefix("Bearer ")
         return Secret(token).hide(text)
 
-    def _ends_within(self, time: int) -> bool:
+    def _expires_within(self, time: int) -> bool:
         return self._token.expires - self._clock.now() < time
 
     async def _renew(self) -> UpstreamFailed | None:
@@ -177,7 +177,7 @@ def _entra_tokens(base_url: str) -> Callable[[], Token]:
     return fetch
 
 
-class _Signatures(Authentication):
+class _SigV4Authentication(Authentication):
     """Signs requests for Amazon Bedrock (SigV4) with the credentials that AWS's library renews.
 
     These are ``AWS_ACCESS_KEY_ID`` and ``AWS_SECRET_ACCESS_KEY``, a profile, or a role. Raises
@@ -187,7 +187,7 @@ class _Signatures(Authentication):
     def __init__(self, base_url: str) -> None:
         from botocore.session import Session
 
-        self._service, self._region = _bedrock_place(urlsplit(base_url).hostname or "")
+        self._service, self._region = _bedrock_service_and_region(urlsplit(base_url).hostname or "")
         self._session = Session()
         self._token = Secret()
 
@@ -218,7 +218,7 @@ class _Signatures(Authentication):
         return credentials.get_frozen_credentials()
 
 
-def _bedrock_place(host: str) -> tuple[str, str]:
+def _bedrock_service_and_region(host: str) -> tuple[str, str]:
     """Returns the SigV4 service name and region for a Bedrock host."""
     match = _BEDROCK.search(host)
     if match:

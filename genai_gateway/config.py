@@ -23,7 +23,7 @@ SCHEMAS = ("anthropic", "converse", "echo", "gemini", "minilm", "openai", "opena
 _CLOUDS = ("aws", "azure", "google")
 _TIMEOUTS, _RETRIES = Timeouts(), Retries()
 _log = logging.getLogger("tondo.gateway")
-_LACKS = frozenset({"audios", "choices", "documents", "images", "schema", "tools"})
+_CAPABILITIES = frozenset({"audios", "choices", "documents", "images", "schema", "tools"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,8 +95,8 @@ def _read(fields: Fields) -> GatewayConfig:
         replicas=fields.integer("replicas", least=1) or 1,
         minilm_folder=folder,
     )
-    _done(fields)
-    _check(config)
+    _reject_unknown(fields)
+    _check_references(config)
     return config
 
 
@@ -131,7 +131,7 @@ def _provider(name: str, fields: Fields) -> ProviderConfig:
         raise fields.wrong("auth", ", ".join(_CLOUDS), config.auth)
     if config.api_version and config.schema != "openai":
         raise fields.wrong("api_version", "omitted unless the schema is openai", config.schema)
-    _done(fields)
+    _reject_unknown(fields)
     return config
 
 
@@ -141,7 +141,7 @@ def _features(fields: Fields) -> FeaturesConfig | None:
     config = FeaturesConfig(
         fields.text("base_url"), fields.text("secret", ""), bool(fields.flag("private"))
     )
-    _done(fields)
+    _reject_unknown(fields)
     return config
 
 
@@ -173,7 +173,7 @@ def _route(name: str, fields: Fields) -> Route:
     if route.cache_by not in ("words", "wording"):
         raise fields.wrong("cache_by", "words or wording", route.cache_by)
     for section in (fields, timeouts, retries):
-        _done(section)
+        _reject_unknown(section)
     return route
 
 
@@ -184,8 +184,8 @@ def _seconds(fields: Fields, name: str, default: float) -> float:
 
 def _target(fields: Fields) -> Target:
     lacks = frozenset(fields.items("lacks", []))
-    if unknown := sorted(lacks - _LACKS):
-        raise fields.wrong("lacks", f"one or more of {', '.join(sorted(_LACKS))}", unknown)
+    if unknown := sorted(lacks - _CAPABILITIES):
+        raise fields.wrong("lacks", f"one or more of {', '.join(sorted(_CAPABILITIES))}", unknown)
     weight = fields.number("weight")
     target = Target(
         provider=fields.text("provider"),
@@ -196,7 +196,7 @@ def _target(fields: Fields) -> Target:
         lacks=lacks,
         tokenizer=fields.text("tokenizer", ""),
     )
-    _done(fields)
+    _reject_unknown(fields)
     return target
 
 
@@ -207,27 +207,27 @@ def _project(fields: Fields) -> ProjectLimits:
         tokens_per_minute=fields.integer("tokens_per_minute", least=0) or 0,
         user_usd_per_month=fields.number("user_usd_per_month") or 0.0,
     )
-    _done(fields)
+    _reject_unknown(fields)
     for name, limit in fields.data.items():
         if limit == 0:
             _log.warning("%s is 0, which means no limit", fields.place(name))
     return limits
 
 
-def _done(fields: Fields) -> None:
+def _reject_unknown(fields: Fields) -> None:
     for name in fields.rest():
         path = fields.place(name)
         raise ConfigurationError(f"{path} is not a setting", "Remove it, or correct its name.")
 
 
-def _check(config: GatewayConfig) -> None:
+def _check_references(config: GatewayConfig) -> None:
     providers = {provider.name for provider in config.providers}
     for route in config.routes.values():
         for target in route.targets:
             if target.provider not in providers:
-                raise _undefined(route, "provider", target.provider, "providers", providers)
+                raise _undefined_error(route, "provider", target.provider, "providers", providers)
         if route.policy and route.policy not in config.policies:
-            raise _undefined(route, "policy", route.policy, "policies", config.policies)
+            raise _undefined_error(route, "policy", route.policy, "policies", config.policies)
     models = {f"{t.provider}/{t.model}" for route in config.routes.values() for t in route.targets}
     for name in config.prices:
         if name not in providers and not any(fnmatchcase(name, model) for model in models):
@@ -235,7 +235,7 @@ def _check(config: GatewayConfig) -> None:
             _log.warning("prices.%s is not used: it names none of %s", name, valid_names)
 
 
-def _undefined(
+def _undefined_error(
     route: Route, kind: str, name: str, section: str, defined: Iterable[str]
 ) -> ConfigurationError:
     return ConfigurationError(

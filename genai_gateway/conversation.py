@@ -15,7 +15,7 @@ Json = dict[str, Any]
 Extra = Mapping[str, Any]
 
 
-class _Nothing(dict[str, Any]):
+class _EmptyMapping(dict[str, Any]):
     """An immutable empty mapping. It is hashable, as defaults in dataclasses must be."""
 
     __slots__ = ()
@@ -27,7 +27,7 @@ class _Nothing(dict[str, Any]):
         raise TypeError("the empty mapping cannot be changed")
 
 
-NOTHING: Extra = _Nothing()
+NOTHING: Extra = _EmptyMapping()
 
 OPENAI_CHAT = "openai-chat"
 OPENAI_COMPLETIONS = "openai-completions"
@@ -180,15 +180,15 @@ class ChatRequest:
     def parts(self) -> Iterator[Part]:
         """Every part of every message, including those inside tool results."""
         for message in self.messages:
-            yield from parts_of(message.parts)
+            yield from flatten_parts(message.parts)
 
 
-def parts_of(parts: tuple[Part, ...]) -> Iterator[Part]:
+def flatten_parts(parts: tuple[Part, ...]) -> Iterator[Part]:
     """Yields all parts, including those nested in tool results."""
     for part in parts:
         yield part
         if isinstance(part, ToolResult):
-            yield from parts_of(part.parts)
+            yield from flatten_parts(part.parts)
 
 
 @dataclass(frozen=True, slots=True)

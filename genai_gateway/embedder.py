@@ -15,7 +15,7 @@ import numpy as np
 
 from tondo.genai_gateway.conversation import ChatRequest, EmbeddingAnswer, EmbeddingRequest, Usage
 from tondo.genai_gateway.errors import CannotTranslate, ConfigurationError, UpstreamFailed
-from tondo.genai_gateway.providers.adapter import foreign_tokens
+from tondo.genai_gateway.providers.adapter import token_ids_error
 from tondo.genai_gateway.upstreams.backend import Backend, Turn
 
 NAME = "all-MiniLM-L6-v2"
@@ -34,8 +34,8 @@ _HINT = (
     " in gateway.yaml."
 )
 DIMENSIONS = 384
-_LONGEST, _MOST_TOKENS = 256, 8192
-_one_at_a_time = Lock()
+_MAX_CHUNK_TOKENS, _MAX_TOKENS = 256, 8192
+_load_lock = Lock()
 
 Array = np.ndarray[Any, np.dtype[np.float32]]
 
@@ -46,7 +46,7 @@ def read_file(name: str, folder: str) -> bytes:
     Downloads are cached by the Hugging Face client. Raises ConfigurationError if the file is
     unavailable or its checksum does not match.
     """
-    path = Path(folder).expanduser() / name if folder else _downloaded(name)
+    path = Path(folder).expanduser() / name if folder else _download(name)
     try:
         data = path.read_bytes()
     except OSError as error:
@@ -56,7 +56,7 @@ def read_file(name: str, folder: str) -> bytes:
     return data
 
 
-def _downloaded(name: str) -> Path:
+def _download(name: str) -> Path:
     from huggingface_hub import hf_hub_download
 
     try:
@@ -89,7 +89,7 @@ class MiniLm:
         tokens: list[int] = self._tokenizer.encode(text).ids
         return tokens
 
-    def is_own(self, tokens: Sequence[int]) -> bool:
+    def accepts_tokens(self, tokens: Sequence[int]) -> bool:
         """Checks that token IDs are in the vocabulary and have the start and end markers."""
         ends = len(tokens) > 1 and (tokens[0], tokens[-1]) == (self._begin, self._end)
         return ends and all(0 <= token < self.vocabulary for token in tokens)
@@ -99,9 +99,9 @@ class MiniLm:
 
         Long input is split into chunks, whose embeddings are averaged, weighted by length.
         """
-        if len(tokens) <= _LONGEST:
+        if len(tokens) <= _MAX_CHUNK_TOKENS:
             return self._embed(tokens)
-        size, inner = _LONGEST - 2, tokens[1:-1]
+        size, inner = _MAX_CHUNK_TOKENS - 2, tokens[1:-1]
         parts = [inner[start : start + size] for start in range(0, len(inner), size)]
         vectors = [self._embed([self._begin, *part, self._end]) * len(part) for part in parts]
         mean = np.sum(vectors, axis=0)
@@ -150,7 +150,7 @@ class MiniLmBackend(Backend):
 
 def open_minilm(folder: str = "") -> MiniLm:
     """Returns the model, loading it once per process. Raises ConfigurationError."""
-    with _one_at_a_time:
+    with _load_lock:
         return _open(folder)
 
 
@@ -158,10 +158,10 @@ _open = cache(MiniLm)
 
 
 def _tokens(text: str | list[int], model: MiniLm) -> list[int]:
-    if isinstance(text, list) and not model.is_own(text):
-        raise foreign_tokens(NAME)
+    if isinstance(text, list) and not model.accepts_tokens(text):
+        raise token_ids_error(NAME)
     tokens = model.tokens(text) if isinstance(text, str) else text
-    if len(tokens) > _MOST_TOKENS:
-        what = f"an input has {len(tokens):,} tokens; {NAME} reads at most {_MOST_TOKENS:,}"
+    if len(tokens) > _MAX_TOKENS:
+        what = f"an input has {len(tokens):,} tokens; {NAME} reads at most {_MAX_TOKENS:,}"
         raise CannotTranslate(what, "Split it into shorter inputs.", "input")
     return tokens

@@ -244,14 +244,14 @@ def unfold(answer: Answer) -> Iterator[Event]:
     for number, choice in enumerate(answer.choices):
         tools = 0
         for part in choice.parts:
-            yield from _unfolded(part, number, tools)
+            yield from _unfold_part(part, number, tools)
             tools += isinstance(part, ToolCall)
         yield Finished(choice.stop, number, choice.stop_sequence, choice.reason)
     if answer.usage is not None:
         yield UsageReported(answer.usage)
 
 
-def _unfolded(part: Part, choice: int, tool: int) -> Iterator[Event]:
+def _unfold_part(part: Part, choice: int, tool: int) -> Iterator[Event]:
     if isinstance(part, Text):
         yield TextDelta(part.text, choice)
     elif isinstance(part, Reasoning):

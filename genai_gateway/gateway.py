@@ -17,11 +17,11 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import Forbidden, NotFound
 from tondo.genai_gateway.exchange import Exchange
-from tondo.genai_gateway.guardrails.layer import Guarded
+from tondo.genai_gateway.guardrails.layer import GuardrailLayer
 from tondo.genai_gateway.keys import Caller
-from tondo.genai_gateway.money.layer import Metered
-from tondo.genai_gateway.prompts.calling import Called, StoredPrompts
-from tondo.genai_gateway.records.record import Recorded
+from tondo.genai_gateway.money.layer import MeteringLayer
+from tondo.genai_gateway.prompts.calling import PromptCall, StoredPrompts
+from tondo.genai_gateway.records.record import RecordingLayer
 from tondo.genai_gateway.surfaces.embeddings import embedding_data, read_embedding
 from tondo.genai_gateway.surfaces.messages import MessagesSurface
 from tondo.genai_gateway.surfaces.registry import Endpoint
@@ -53,11 +53,11 @@ class Gateway:
     def __init__(
         self,
         routes: Mapping[str, Route],
-        handler: Recorded,
+        handler: RecordingLayer,
         dispatch: Dispatch,
         clock: Clock,
-        guarded: Guarded,
-        metered: Metered,
+        guarded: GuardrailLayer,
+        metered: MeteringLayer,
         prompts: StoredPrompts | None,
     ) -> None:
         self._routes = routes
@@ -82,14 +82,16 @@ class Gateway:
         )
         origin.is_recorded = True
         if not caller.may_use(exchange.route.name):
-            raise self.handler.refused(exchange, _not_for(caller, exchange.route.name))
+            raise self.handler.refused(
+                exchange, _forbidden_model_error(caller, exchange.route.name)
+            )
         return exchange
 
-    def called(self, surface: Surface, data: Json, caller: Caller) -> Called:
+    def called(self, surface: Surface, data: Json, caller: Caller) -> PromptCall:
         """Reads a request that calls a stored prompt."""
         # In completions the field holds the text itself.
         if self._prompts is None or surface.schema == OPENAI_COMPLETIONS:
-            return Called(surface.read(data), "")
+            return PromptCall(surface.read(data), "")
         return self._prompts.read(surface, data, caller)
 
     async def embed(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
@@ -102,7 +104,7 @@ class Gateway:
             redacted = await self._guarded.embedding(exchange, request)
             return await self._dispatch.embed(exchange, redacted)
 
-        with self.handler.watching(exchange):
+        with self.handler.track(exchange):
             answer = await self._metered.embed(exchange, request, embeddings)
         return embedding_data(answer, request), exchange
 
@@ -115,7 +117,7 @@ class Gateway:
             redacted = await self._guarded.embedding(exchange, request)
             return await self._dispatch.rerank(exchange, redacted)
 
-        with self.handler.watching(exchange):
+        with self.handler.track(exchange):
             answer = await self._metered.embed(exchange, request, ranking)
         return rerank_data(answer, request, exchange.id), exchange
 
@@ -123,7 +125,7 @@ class Gateway:
         """Counts a request's input tokens, or estimates them if the provider cannot count."""
         request = MessagesSurface().read(data, count=True)
         exchange = self.open(origin, request)
-        with self.handler.watching(exchange):
+        with self.handler.track(exchange):
             await self._metered.count_request(origin.id, origin.caller)
             redacted = await self._guarded.hidden(exchange)
             return {"input_tokens": await self._dispatch.count(exchange.route, redacted)}
@@ -135,7 +137,7 @@ class Gateway:
         if endpoint.model:
             name = self._route(caller, endpoint.model).name
             if not caller.may_use(name):
-                raise _not_for(caller, name)
+                raise _forbidden_model_error(caller, name)
             return describe(name)
         models = [describe(name) for name in sorted(self._routes) if caller.may_use(name)]
         if not anthropic:
@@ -154,7 +156,7 @@ class Gateway:
         return route
 
 
-def _not_for(caller: Caller, model: str) -> Forbidden:
+def _forbidden_model_error(caller: Caller, model: str) -> Forbidden:
     return Forbidden(
         f"the key {caller.key} may not use the model {model}",
         f"Choose another model or key. Permitted: {', '.join(caller.models) or 'none'}.",

@@ -16,11 +16,11 @@ from tondo.genai_gateway.errors import BadRequest, GatewayError, Limited, TooLar
 from tondo.genai_gateway.events import Event, Native, Stream
 from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.gateway import Gateway, RequestOrigin
-from tondo.genai_gateway.keys import Caller, Doorkeeper, ExpiredKey
+from tondo.genai_gateway.keys import Caller, ExpiredKey, KeyAuthenticator
 from tondo.genai_gateway.money.prices import USD
 from tondo.genai_gateway.problems import error_headers, limit_headers, status_of
 from tondo.genai_gateway.reading import parse_object
-from tondo.genai_gateway.surfaces.registry import Endpoint, endpoint_of, surface_for_errors
+from tondo.genai_gateway.surfaces.registry import Endpoint, resolve_endpoint, surface_for_errors
 from tondo.genai_gateway.surfaces.surface import NativeWriter, StreamWriter, Surface, native_answer
 
 Scope = MutableMapping[str, Any]
@@ -37,10 +37,10 @@ _STREAM = [
     (b"x-accel-buffering", b"no"),
 ]
 # A comment, so that neither clients nor proxies take a model's silence for a broken connection.
-_ALIVE = b":\n\n"
+_KEEP_ALIVE = b":\n\n"
 # The headers that the layers use.
 _LAYER_HEADERS = ("cache-control", "traceparent")
-_SHORT_S = 0.01
+_WATCH_DELAY_S = 0.01
 _MOST_BODIES = 64
 
 _log = logging.getLogger("tondo.llm")
@@ -76,7 +76,7 @@ class GatewayApp:
     def __init__(
         self,
         gateway: Gateway,
-        doorkeeper: Doorkeeper,
+        doorkeeper: KeyAuthenticator,
         max_body_bytes: int,
         begin: Callable[[], None],
         close: Callable[[], Awaitable[None]],
@@ -84,7 +84,7 @@ class GatewayApp:
         self._gateway = gateway
         self._doorkeeper = doorkeeper
         self._max_body_bytes = max_body_bytes
-        self._held = 0
+        self._buffered_bytes = 0
         self._begin = begin
         self.close = close
 
@@ -101,7 +101,7 @@ class GatewayApp:
         request_id = headers.get("x-request-id", "")[:128] or f"req_{uuid4().hex}"
         request = Request(scope, receive, send, headers, request_id)
         try:
-            await self._answer(request)
+            await self._handle(request)
         except Exception as error:
             failure = _public_error(error, request)
             if isinstance(error, ExpiredKey):  # recorded like any invalid key, but with its owner
@@ -109,16 +109,16 @@ class GatewayApp:
             if not request.is_recorded:
                 surface = request.endpoint.name if request.endpoint else ""
                 handler = self._gateway.handler
-                handler.turned_away(request.id, surface, request.caller, failure)
-            await self._refuse(request, failure)
+                handler.record_rejected_request(request.id, surface, request.caller, failure)
+            await self._send_error(request, failure)
         finally:
-            self._held -= request.held
+            self._buffered_bytes -= request.held
 
-    async def _answer(self, request: Request) -> None:
+    async def _handle(self, request: Request) -> None:
         scope = request.scope
-        endpoint = request.endpoint = endpoint_of(scope["method"], _path(scope))
+        endpoint = request.endpoint = resolve_endpoint(scope["method"], _path(scope))
         if endpoint.kind == "health":
-            return await _whole(request, 200, b'{"status":"ok"}', [])
+            return await _send_json(request, 200, b'{"status":"ok"}', [])
         caller = request.caller = self._doorkeeper.admit(
             request.headers.get("authorization", ""),
             request.headers.get("x-api-key", ""),
@@ -127,16 +127,16 @@ class GatewayApp:
         caller.may(endpoint.scope)
         if endpoint.kind == "models":
             body = self._gateway.models(caller, endpoint, request.headers)
-            return await _whole(request, 200, orjson.dumps(body), [])
+            return await _send_json(request, 200, orjson.dumps(body), [])
         data = endpoint.read(request.headers, parse_object(await self._body(request)))
         headers = {n: request.headers[n] for n in _LAYER_HEADERS if n in request.headers}
         origin = request.origin = RequestOrigin(caller, request.id, endpoint, headers)
-        client = _Client(request.receive)
+        client = _DisconnectWatcher(request.receive)
         try:
             if endpoint.kind == "chat":
                 await self._chat(request, origin, data)
             else:
-                await self._plain(request, origin, data)
+                await self._handle_non_chat(request, origin, data)
         except asyncio.CancelledError:
             if not client.gone:
                 raise
@@ -145,16 +145,16 @@ class GatewayApp:
         finally:
             client.forget()
 
-    async def _plain(self, request: Request, origin: RequestOrigin, data: Json) -> None:
+    async def _handle_non_chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
         """Handles embedding, rerank and token count requests, which are never streamed."""
         if origin.endpoint.kind != "count":
             rank = origin.endpoint.kind == "rerank"
             compute = self._gateway.rerank if rank else self._gateway.embed
             body, exchange = await compute(origin, data)
-            await _whole(request, 200, orjson.dumps(body), _about(exchange))
+            await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
             body = await self._gateway.count(origin, data)
-            await _whole(request, 200, orjson.dumps(body), [])
+            await _send_json(request, 200, orjson.dumps(body), [])
 
     async def _chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
         surface, prompt_call = origin.endpoint.surface, None
@@ -169,7 +169,7 @@ class GatewayApp:
         # changed them.
         if isinstance(reply, Answer):
             body = native_answer(reply, surface.schema) or surface.answer(reply, received)
-            await _whole(request, 200, orjson.dumps(body), _about(exchange))
+            await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
             await self._stream(request, surface, surface.writer(received), exchange, reply)
 
@@ -187,14 +187,14 @@ class GatewayApp:
         events: list[Event] | None = await anext(stream)
         request.begun, silent = True, True
         try:
-            await _start(request, 200, [*_STREAM, *_about(exchange)])
+            await _start(request, 200, [*_STREAM, *_exchange_headers(exchange)])
             while events is not None:
                 if silent and events:
                     silent = False
                     if any(type(event) is Native for event in events):
                         writer = NativeWriter(surface.schema, writer)
                 # Events that arrived together are sent together: each write is a system call.
-                data = b"".join(map(writer.event, events)) if events else _ALIVE
+                data = b"".join(map(writer.event, events)) if events else _KEEP_ALIVE
                 if data:
                     await send({"type": "http.response.body", "body": data, "more_body": True})
                 events = await anext(stream, None)
@@ -205,12 +205,12 @@ class GatewayApp:
             await stream.aclose()  # type: ignore[attr-defined]
         await send({"type": "http.response.body", "body": last})
 
-    async def _refuse(self, request: Request, error: GatewayError) -> None:
+    async def _send_error(self, request: Request, error: GatewayError) -> None:
         if request.begun:
             return
         surface = surface_for_errors(request.endpoint, request.headers)
         body = orjson.dumps(surface.problem(error, request.id))
-        await _whole(request, status_of(error), body, error_headers(error))
+        await _send_json(request, status_of(error), body, error_headers(error))
 
     async def _body(self, request: Request) -> bytes:
         """Reads the request body, enforcing the per-request and total size limits."""
@@ -220,10 +220,13 @@ class GatewayApp:
             part: bytes = message.get("body", b"")
             size += len(part)
             # Read and discard what exceeds the limits: the response follows the whole request.
-            if size <= self._max_body_bytes and self._held < _MOST_BODIES * self._max_body_bytes:
+            if (
+                size <= self._max_body_bytes
+                and self._buffered_bytes < _MOST_BODIES * self._max_body_bytes
+            ):
                 parts.append(part)
                 request.held += len(part)
-                self._held += len(part)
+                self._buffered_bytes += len(part)
             if not message.get("more_body", False):
                 break
             message = await request.receive()
@@ -261,7 +264,7 @@ def _public_error(error: Exception, request: Request) -> GatewayError:
     return GatewayError("internal error", f"Report the request id {request.id} to the operator.")
 
 
-def _about(exchange: Exchange) -> Headers:
+def _exchange_headers(exchange: Exchange) -> Headers:
     """Response headers that describe how the exchange was handled."""
     values: list[tuple[bytes, str]] = []
     if exchange.served is not None:
@@ -279,7 +282,7 @@ def _about(exchange: Exchange) -> Headers:
     return headers + limit_headers(exchange.limits) if exchange.limits else headers
 
 
-async def _whole(request: Request, status: int, body: bytes, headers: Headers) -> None:
+async def _send_json(request: Request, status: int, body: bytes, headers: Headers) -> None:
     request.begun = True
     await _start(request, status, [_JSON, (b"content-length", b"%d" % len(body)), *headers])
     await request.send({"type": "http.response.body", "body": body})
@@ -291,7 +294,7 @@ async def _start(request: Request, status: int, headers: Headers) -> None:
     await request.send({"type": "http.response.start", "status": status, "headers": all_headers})
 
 
-class _Client:
+class _DisconnectWatcher:
     """Cancels the current task when the client disconnects.
 
     Watching starts after a short delay: for short requests the extra task costs more than it saves.
@@ -303,7 +306,7 @@ class _Client:
         self.task, self.gone = task, False
         self._receive = receive
         self._watcher: asyncio.Task[None] | None = None
-        self._timer = asyncio.get_running_loop().call_later(_SHORT_S, self._watch)
+        self._timer = asyncio.get_running_loop().call_later(_WATCH_DELAY_S, self._watch)
 
     def forget(self) -> None:
         """Stops watching."""

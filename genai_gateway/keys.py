@@ -17,7 +17,7 @@ from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.errors import ConfigurationError, Forbidden, Unauthorized
 
 SCOPES = frozenset({"chat", "embeddings", "models"})
-_THIS_MACHINE = re.compile(r"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.ASCII)
+_LOCAL_HOST = re.compile(r"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.ASCII)
 _HINT = "Send Authorization: Bearer KEY, or x-api-key: KEY. `tondo llm keys create` creates a key."
 
 _log = logging.getLogger("tondo.llm")
@@ -97,17 +97,17 @@ class FileKeys:
         self._paths = tuple(paths)
         self._clock = clock
         self._stamps: dict[Path, tuple[int, int]] = {}
-        self._read: dict[Path, dict[str, Caller]] = {}
-        self._look_again = 0
+        self._keys_by_path: dict[Path, dict[str, Caller]] = {}
+        self._next_refresh = 0
 
     def find(self, sha256: str) -> Caller | None:
         """The owner of the key with this digest."""
         now = self._clock.now()
-        if now >= self._look_again:
-            self._look_again = now + SECOND
+        if now >= self._next_refresh:
+            self._next_refresh = now + SECOND
             for path in self._paths:
                 self._refresh(path)
-        return next((keys[sha256] for keys in self._read.values() if sha256 in keys), None)
+        return next((keys[sha256] for keys in self._keys_by_path.values() if sha256 in keys), None)
 
     def _refresh(self, path: Path) -> None:
         try:
@@ -116,16 +116,18 @@ class FileKeys:
             if stamp != self._stamps.get(path):
                 entries = orjson.loads(path.read_bytes())
                 # Keys restricted to specific prediction models have no gateway access.
-                self._read[path] = dict(caller_of(e) for e in entries if not e.get("only"))
+                self._keys_by_path[path] = dict(
+                    parse_key_entry(e) for e in entries if not e.get("only")
+                )
                 self._stamps[path] = stamp
         except FileNotFoundError:
-            self._read.pop(path, None)
+            self._keys_by_path.pop(path, None)
             self._stamps.pop(path, None)
         except (OSError, ValueError, KeyError, TypeError, ConfigurationError) as error:
             _log.error("could not read the API keys: %s", error)
 
 
-def caller_of(entry: dict[str, Any]) -> tuple[str, Caller]:
+def parse_key_entry(entry: dict[str, Any]) -> tuple[str, Caller]:
     """Parses a key file entry into its digest and caller."""
     limits = {name: entry[name] for name in Limits.__slots__ if name in entry}
     caller = Caller(
@@ -147,7 +149,7 @@ def caller_of(entry: dict[str, Any]) -> tuple[str, Caller]:
     return entry["sha256"].lower(), caller
 
 
-class Doorkeeper:
+class KeyAuthenticator:
     """Authenticates callers by their request headers."""
 
     def __init__(
@@ -163,7 +165,7 @@ class Doorkeeper:
         Raises Unauthorized if the key is missing, unknown or expired. With access control off,
         raises Forbidden for a non-local ``host``, to prevent DNS rebinding.
         """
-        if self._anonymous is not None and host and _THIS_MACHINE.fullmatch(host) is None:
+        if self._anonymous is not None and host and _LOCAL_HOST.fullmatch(host) is None:
             message = f"access control is off, and the request is for {host}"
             raise Forbidden(message, "Use localhost or 127.0.0.1, or set http.auth to on.")
         key = _bearer(authorization) or api_key

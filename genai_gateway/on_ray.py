@@ -23,7 +23,7 @@ from tondo.features.system.ray_internals import (
 )
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.money.ledger import Ask, Balance, Batch, Grant, Ledger
+from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.genai_gateway.records.metrics import Meters
 from tondo.genai_gateway.upstreams.routing import Timeouts
@@ -32,12 +32,12 @@ APP = "tondo-llm"
 DEPLOYMENT = "Gateway"
 LEDGER = "tondo:ledger"
 BuildGateway = Callable[[str], GatewayApp]
-_ALLOCATIONS = 50_000
+_GC_THRESHOLD = 50_000
 """The number of new objects after which the garbage collector runs."""
 _REFUSES_AFTER_S = 3.0
 """A stopping replica accepts requests for another 2 s, until every HAProxy is updated."""
 _POLL_S = 0.1
-_MOST_IN_FLIGHT = 1024
+_MAX_IN_FLIGHT = 1024
 
 _BUCKETS_MS = (0.5, 1, 2, 3, 5, 7.5, 10, 20, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 60_000)
 
@@ -57,7 +57,7 @@ class RayLedger(Ledger):
     def __init__(self, actor: Any) -> None:
         self._actor = actor
 
-    async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
+    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         return await self._actor.grant.remote(replica, asks)  # type: ignore[no-any-return]
 
     async def report(self, replica: str, batch: Batch) -> None:
@@ -116,7 +116,7 @@ class GatewayReplica:
         # Ray and its libraries stay in memory: scanning them again and again would delay streams.
         gc.collect()
         gc.freeze()
-        gc.set_threshold(_ALLOCATIONS)
+        gc.set_threshold(_GC_THRESHOLD)
 
     def __serve_build_asgi_app__(self) -> object:
         """The application that Serve mounts, for requests that do not bypass Serve."""
@@ -142,8 +142,8 @@ def deploy(
     deployment = serve.deployment(
         name=DEPLOYMENT,
         num_replicas=replicas,
-        max_ongoing_requests=_MOST_IN_FLIGHT,
-        max_queued_requests=_MOST_IN_FLIGHT,
+        max_ongoing_requests=_MAX_IN_FLIGHT,
+        max_queued_requests=_MAX_IN_FLIGHT,
         ray_actor_options={"num_cpus": 0.5, **(placed or {})},
         health_check_period_s=1,
         # All new replicas start before an old one ends: that may take as long as its streams.
@@ -151,7 +151,7 @@ def deploy(
         graceful_shutdown_timeout_s=Timeouts().total(stream=True),
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(GatewayReplica))
-    old = _running(application())
+    old = _running_replica_ids(application())
     target = serve.RunTarget(deployment.bind(build), APP, "/llm")
     serve.run_many([target], wait_for_applications_running=False)
     _await_takeover(old, replicas, timeout_s)
@@ -168,7 +168,7 @@ def _await_takeover(old: set[str], replicas: int, timeout_s: float) -> None:
         details = application()
         if details["status"] == "DEPLOY_FAILED":
             raise RuntimeError(details["deployments"][DEPLOYMENT]["message"])
-        running = _running(details)
+        running = _running_replica_ids(details)
         if len(running) >= replicas and not running & old:
             since = since or time.monotonic()
             if details["status"] == "RUNNING" or time.monotonic() > since + _REFUSES_AFTER_S:
@@ -201,7 +201,7 @@ def _replicas(details: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [r for d in details["deployments"].values() for r in d["replicas"]]
 
 
-def _running(details: Mapping[str, Any]) -> set[str]:
+def _running_replica_ids(details: Mapping[str, Any]) -> set[str]:
     return {r["replica_id"] for r in _replicas(details) if r["state"] == "RUNNING"}
 
 

@@ -24,7 +24,7 @@ from tondo.genai_gateway.errors import (
 )
 
 # Class of error, OpenAI's type and code, Anthropic's type. The first match counts.
-_NAMES: tuple[tuple[type[GatewayError], str, str | None, str], ...] = (
+_CODES_BY_CLASS: tuple[tuple[type[GatewayError], str, str | None, str], ...] = (
     (CannotTranslate, "invalid_request_error", "unsupported_parameter", "invalid_request_error"),
     (BadRequest, "invalid_request_error", "invalid_value", "invalid_request_error"),
     (Blocked, "invalid_request_error", "content_policy_violation", "invalid_request_error"),
@@ -42,7 +42,7 @@ _NAMES: tuple[tuple[type[GatewayError], str, str | None, str], ...] = (
 
 
 # Error types and codes for the upstream statuses that are passed on to the client.
-_OF_STATUS: dict[int, tuple[str, str | None, str]] = {
+_CODES_BY_STATUS: dict[int, tuple[str, str | None, str]] = {
     400: ("invalid_request_error", "upstream_refused", "invalid_request_error"),
     404: ("invalid_request_error", "model_not_found", "not_found_error"),
     409: ("invalid_request_error", "conflict", "invalid_request_error"),
@@ -56,7 +56,7 @@ _OF_STATUS: dict[int, tuple[str, str | None, str]] = {
 
 def openai_problem(error: GatewayError, request_id: str) -> Json:
     """Builds an OpenAI error body, including details from an OpenAI-compatible upstream."""
-    type_, code = _named(error)[:2]
+    type_, code = _error_codes(error)[:2]
     field = error.field if isinstance(error, BadRequest) else ""
     upstream = _upstream_error(error)
     if not (isinstance(error, UpstreamFailed) and error.details.schema.startswith("openai")):
@@ -77,7 +77,7 @@ def openai_problem(error: GatewayError, request_id: str) -> Json:
 
 def anthropic_problem(error: GatewayError, request_id: str) -> Json:
     """Builds an Anthropic error body, including details from an Anthropic upstream."""
-    body = {"type": _named(error)[2]}
+    body = {"type": _error_codes(error)[2]}
     if isinstance(error, UpstreamFailed) and error.details.schema == ANTHROPIC:
         body |= {name: value for name, value in _upstream_error(error).items() if name != "code"}
     return {
@@ -89,7 +89,7 @@ def anthropic_problem(error: GatewayError, request_id: str) -> Json:
 
 def status_of(error: GatewayError) -> int:
     """Returns an error's HTTP status, or the upstream's status if it is relevant to the client."""
-    if isinstance(error, UpstreamFailed) and error.upstream_status in _OF_STATUS:
+    if isinstance(error, UpstreamFailed) and error.upstream_status in _CODES_BY_STATUS:
         return error.upstream_status
     return error.status
 
@@ -118,15 +118,15 @@ def limit_headers(limits: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     return [(name.encode(), value.encode("latin-1", "replace")) for name, value in limits.items()]
 
 
-def _named(error: GatewayError) -> tuple[str, str | None, str]:
-    if isinstance(error, UpstreamFailed) and error.upstream_status in _OF_STATUS:
-        return _OF_STATUS[error.upstream_status]
-    return next(row[1:] for row in _NAMES if isinstance(error, row[0]))
+def _error_codes(error: GatewayError) -> tuple[str, str | None, str]:
+    if isinstance(error, UpstreamFailed) and error.upstream_status in _CODES_BY_STATUS:
+        return _CODES_BY_STATUS[error.upstream_status]
+    return next(row[1:] for row in _CODES_BY_CLASS if isinstance(error, row[0]))
 
 
 def _upstream_error(error: GatewayError) -> Mapping[str, Any]:
     """The error as its provider sent it, if it concerns the client."""
-    if isinstance(error, UpstreamFailed) and error.upstream_status in _OF_STATUS:
+    if isinstance(error, UpstreamFailed) and error.upstream_status in _CODES_BY_STATUS:
         return error.details.error
     return {}
 

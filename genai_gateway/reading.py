@@ -11,7 +11,7 @@ from tondo.genai_gateway.errors import BadRequest
 
 MAX_DEPTH = 100
 # A hundred times the largest context window: higher counts are errors.
-_MOST_TOKENS = 10**8
+_MAX_TOKENS = 10**8
 _MISSING: Any = object()
 
 
@@ -25,14 +25,14 @@ def parse_object(body: bytes) -> Json:
         ) from None
     if not isinstance(data, dict):
         raise BadRequest("the body is not a JSON object", "Send one JSON object.")
-    if body.count(b"{") + body.count(b"[") > MAX_DEPTH and _deeper(data, MAX_DEPTH):
+    if body.count(b"{") + body.count(b"[") > MAX_DEPTH and _exceeds_depth(data, MAX_DEPTH):
         raise BadRequest(
             f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
         )
     return data
 
 
-def _deeper(data: object, limit: int) -> bool:
+def _exceeds_depth(data: object, limit: int) -> bool:
     level: list[Any] = [data]
     for _ in range(limit):
         level = [
@@ -46,15 +46,15 @@ def _deeper(data: object, limit: int) -> bool:
     return True
 
 
-def tokens_in(data: Any, *path: str) -> int:
+def read_token_count(data: Any, *path: str) -> int:
     """The token count that a provider reports at a path; 0 if it is missing or implausible."""
     for name in path:
         data = data.get(name) if isinstance(data, dict) else None
-    plausible = isinstance(data, (int, float)) and 0 <= data <= _MOST_TOKENS
+    plausible = isinstance(data, (int, float)) and 0 <= data <= _MAX_TOKENS
     return int(data) if plausible else 0
 
 
-def _meaning(text: str) -> Any:
+def _scalar_value(text: str) -> Any:
     """Returns the boolean or numeric value of an unquoted YAML scalar like ``yes`` or ``1e3``."""
     return getattr(text, "meaning", text)
 
@@ -89,7 +89,7 @@ class Fields:
         """Reads an optional boolean field."""
         value = self._unread.pop(name, None)
         if isinstance(value, str):
-            value = _meaning(value)
+            value = _scalar_value(value)
         if value is not None and not isinstance(value, bool):
             raise self.wrong(name, "true or false", value)
         return value
@@ -100,7 +100,7 @@ class Fields:
         if value is None:
             return None
         if isinstance(value, str):
-            value = _meaning(value)
+            value = _scalar_value(value)
         if isinstance(value, bool) or not isinstance(value, int):
             raise self.wrong(name, "a whole number", value)
         if least is not None and value < least:
@@ -115,7 +115,7 @@ class Fields:
         if value is None:
             return None
         if isinstance(value, str):
-            value = _meaning(value)
+            value = _scalar_value(value)
         if isinstance(value, bool) or not isinstance(value, (int, float)):
             raise self.wrong(name, "a number", value)
         if not least <= value <= most:

@@ -9,7 +9,7 @@ from tondo.genai_gateway.conversation import ANTHROPIC as ANTHROPIC_SCHEMA
 from tondo.genai_gateway.conversation import CONVERSE as CONVERSE_SCHEMA
 from tondo.genai_gateway.conversation import GEMINI as GEMINI_SCHEMA
 from tondo.genai_gateway.conversation import OPENAI_RESPONSES, Json, Usage
-from tondo.genai_gateway.reading import tokens_in
+from tondo.genai_gateway.reading import read_token_count
 
 Table = Mapping[str, tuple[str, ...]]
 
@@ -51,7 +51,7 @@ CONVERSE: Table = {
     "cache_written": ("cacheWriteInputTokens",),
 }
 # Counts that clients always expect, though they may be zero.
-_ALWAYS = frozenset({"input", "output", "cached", "reasoning"})
+_REQUIRED_COUNTS = frozenset({"input", "output", "cached", "reasoning"})
 
 
 def openai_usage(data: Json, table: Table = CHAT) -> Usage:
@@ -60,7 +60,7 @@ def openai_usage(data: Json, table: Table = CHAT) -> Usage:
     Some servers bill reasoning that they count only in the total.
     """
     usage = _read(data, table)
-    unaccounted = tokens_in(data, "total_tokens") - usage["input"] - usage["output"]
+    unaccounted = read_token_count(data, "total_tokens") - usage["input"] - usage["output"]
     if usage["input"] and unaccounted > 0:
         usage["output"] += unaccounted
     return Usage(**usage)
@@ -68,7 +68,7 @@ def openai_usage(data: Json, table: Table = CHAT) -> Usage:
 
 def openai_counts(usage: Usage, table: Table = CHAT) -> Json:
     """Formats token usage in one of OpenAI's schemas."""
-    return {**_written(usage, table, _ALWAYS), "total_tokens": usage.total}
+    return {**_format_counts(usage, table, _REQUIRED_COUNTS), "total_tokens": usage.total}
 
 
 def anthropic_usage(data: Json) -> Usage:
@@ -80,7 +80,7 @@ def anthropic_usage(data: Json) -> Usage:
 
 def anthropic_counts(usage: Usage) -> Json:
     """Formats token usage in Anthropic's schema."""
-    counts = _written(usage, ANTHROPIC, _ALWAYS - {"reasoning"} | {"cache_written"})
+    counts = _format_counts(usage, ANTHROPIC, _REQUIRED_COUNTS - {"reasoning"} | {"cache_written"})
     uncached = usage.input - usage.cached - usage.cache_written
     return {**counts, "input_tokens": max(uncached, 0)}
 
@@ -89,12 +89,12 @@ def gemini_usage(data: Json) -> Usage:
     """Parses Gemini's token usage, which counts reasoning and built-in tool results separately."""
     usage = _read(data, GEMINI)
     usage["output"] += usage["reasoning"]
-    usage["input"] += tokens_in(data, "toolUsePromptTokenCount")
-    usage["audio_input"] = _of(data, "promptTokensDetails", "AUDIO")
-    usage["audio_input"] += _of(data, "toolUsePromptTokensDetails", "AUDIO")
-    usage["audio_cached"] = _of(data, "cacheTokensDetails", "AUDIO")
-    usage["audio_output"] = _of(data, "candidatesTokensDetails", "AUDIO")
-    usage["image_output"] = _of(data, "candidatesTokensDetails", "IMAGE")
+    usage["input"] += read_token_count(data, "toolUsePromptTokenCount")
+    usage["audio_input"] = _modality_tokens(data, "promptTokensDetails", "AUDIO")
+    usage["audio_input"] += _modality_tokens(data, "toolUsePromptTokensDetails", "AUDIO")
+    usage["audio_cached"] = _modality_tokens(data, "cacheTokensDetails", "AUDIO")
+    usage["audio_output"] = _modality_tokens(data, "candidatesTokensDetails", "AUDIO")
+    usage["image_output"] = _modality_tokens(data, "candidatesTokensDetails", "IMAGE")
     return Usage(**usage)
 
 
@@ -104,11 +104,11 @@ def converse_usage(data: Json) -> Usage:
     usage["input"] += usage["cached"] + usage["cache_written"]
     rows: Any = data.get("cacheDetails")
     long_ttl_rows = (row for row in rows or () if isinstance(row, dict) and row.get("ttl") == "1h")
-    usage["cache_written_long"] = sum(tokens_in(row, "inputTokens") for row in long_ttl_rows)
+    usage["cache_written_long"] = sum(read_token_count(row, "inputTokens") for row in long_ttl_rows)
     return Usage(**usage)
 
 
-def usage_in(schema: str, body: Json) -> Usage | None:
+def extract_usage(schema: str, body: Json) -> Usage | None:
     """Returns the usage in a response body, even if the rest of the body is invalid."""
     data = body.get("usageMetadata" if schema == GEMINI_SCHEMA else "usage")
     if not isinstance(data, dict):
@@ -123,17 +123,17 @@ def usage_in(schema: str, body: Json) -> Usage | None:
 
 
 def _read(data: Json, table: Table) -> dict[str, int]:
-    return {name: tokens_in(data, *path) for name, path in table.items()}
+    return {name: read_token_count(data, *path) for name, path in table.items()}
 
 
-def _of(data: Json, name: str, modality: str) -> int:
+def _modality_tokens(data: Json, name: str, modality: str) -> int:
     rows: Any = data.get(name)
     rows = rows if isinstance(rows, list) else ()
     matches = (row for row in rows if isinstance(row, dict) and row.get("modality") == modality)
-    return sum(tokens_in(row, "tokenCount") for row in matches)
+    return sum(read_token_count(row, "tokenCount") for row in matches)
 
 
-def _written(usage: Usage, table: Table, always: frozenset[str]) -> Json:
+def _format_counts(usage: Usage, table: Table, always: frozenset[str]) -> Json:
     counts: Json = {}
     for name, path in table.items():
         count = getattr(usage, name)

@@ -6,7 +6,7 @@ from typing import Literal
 
 from tondo.genai_gateway.conversation import Json, Media, StopReason, ToolChoice
 
-_FINISH_OF: dict[StopReason, str] = {
+_FINISH_REASONS: dict[StopReason, str] = {
     "stop": "stop",
     "stop_sequence": "stop",
     "length": "length",
@@ -22,13 +22,13 @@ OPENAI_STOPS: dict[str, StopReason] = {
     "content_filter": "filter",
 }
 # Maps OpenAI's tool_choice values to internal modes.
-MODE_OF: dict[str, Literal["auto", "none", "any"]] = {
+TOOL_MODES: dict[str, Literal["auto", "none", "any"]] = {
     "auto": "auto",
     "none": "none",
     "required": "any",
 }
-_CHOICE_OF: dict[str, str] = {mode: word for word, mode in MODE_OF.items()}
-_REASON_OF: dict[StopReason, str] = {
+_TOOL_CHOICES: dict[str, str] = {mode: word for word, mode in TOOL_MODES.items()}
+_STOP_REASONS: dict[StopReason, str] = {
     "stop": "end_turn",
     "stop_sequence": "stop_sequence",
     "length": "max_tokens",
@@ -36,24 +36,24 @@ _REASON_OF: dict[StopReason, str] = {
     "filter": "refusal",
     "pause": "pause_turn",
 }
-ANTHROPIC_STOPS: dict[str, StopReason] = {reason: stop for stop, reason in _REASON_OF.items()} | {
-    "model_context_window_exceeded": "length"
-}
+ANTHROPIC_STOPS: dict[str, StopReason] = {
+    reason: stop for stop, reason in _STOP_REASONS.items()
+} | {"model_context_window_exceeded": "length"}
 # The version that is sent upstream: the next one lacks some fields that the gateway supports.
 ANTHROPIC_VERSION = "2023-06-01"
 BETA = "anthropic-beta"
 
 
-def choice_of(choice: ToolChoice | None) -> str | Json | None:
+def format_tool_choice(choice: ToolChoice | None) -> str | Json | None:
     """Formats ``tool_choice`` for the Responses schema."""
     if choice is None or choice.mode != "one":
-        return _CHOICE_OF[choice.mode] if choice else None
+        return _TOOL_CHOICES[choice.mode] if choice else None
     return {"type": "function", "name": choice.name}
 
 
-def finish_of(stop: StopReason, reason: str = "") -> str:
+def openai_finish_reason(stop: StopReason, reason: str = "") -> str:
     """Returns OpenAI's finish reason. An unrecognized ``reason`` is passed through."""
-    return _FINISH_OF.get(stop) or reason or "error"
+    return _FINISH_REASONS.get(stop) or reason or "error"
 
 
 def data_url(media: Media) -> str:
@@ -69,11 +69,13 @@ def split_data_url(url: str) -> tuple[str, str] | None:
     return head[len("data:") : -len(";base64")], data
 
 
-def reason_of(stop: StopReason, has_tool_calls: bool, reason: str = "") -> str:
+def anthropic_stop_reason(stop: StopReason, has_tool_calls: bool, reason: str = "") -> str:
     """Returns Anthropic's stop reason. An unrecognized ``reason`` is passed through.
 
     A forced tool call is a plain stop in OpenAI's schema only.
     """
     return (
-        _REASON_OF.get("tools" if has_tool_calls and stop == "stop" else stop) or reason or "error"
+        _STOP_REASONS.get("tools" if has_tool_calls and stop == "stop" else stop)
+        or reason
+        or "error"
     )

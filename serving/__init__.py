@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.system.lazy import names_of
+from tondo.features.system.lazy import lazy_exports
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # a type checker would otherwise accept any attribute name
-    __getattr__, __dir__ = names_of(
+    __getattr__, __dir__ = lazy_exports(
         "tondo.serving",
         {
             "models.desired": "DesiredModel DesiredState",

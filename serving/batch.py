@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.offline.exchange import Place, read_place, write_parts
+from tondo.features.offline.exchange import ExchangePath, read_partition, write_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.staged_join import Runner
 from tondo.features.system.lake_files import file_system
@@ -25,7 +25,7 @@ from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 from tondo.training.package.scoring import score_table
 
-ADDED = (PREDICTION, "model_family", "model_version", "model_digest", "run")
+OUTPUT_COLUMNS = (PREDICTION, "model_family", "model_version", "model_digest", "run")
 """The columns added to the input rows. Classifiers also add the most probable class."""
 _log = logging.getLogger("tondo.serving")
 
@@ -53,28 +53,30 @@ class _Part:
 
 def check_columns(spine: Sequence[str], answer: Answer) -> None:
     """Raises BadInput if an input column has the same name as an output column."""
-    for name in (*ADDED, *([PREDICTED_CLASS] if answer.kind == "classes" else [])):
+    for name in (*OUTPUT_COLUMNS, *([PREDICTED_CLASS] if answer.kind == "classes" else [])):
         if name in spine:
             raise BadInput(f"the rows already have a column {name!r}", "Rename the column.")
 
 
-def predict_file(model: BatchModel, joined: Place, out: Path, scratch: Place, run: Runner) -> int:
+def predict_file(
+    model: BatchModel, joined: ExchangePath, out: Path, scratch: ExchangePath, run: Runner
+) -> int:
     """Scores a Parquet file of rows with their features, and returns the number of rows.
 
-    ``out`` gets the rows in order, without the features but with the columns in ``ADDED``. The
-    tasks that ``run`` runs must find ``joined`` and the folder ``scratch``, which are on a disk or,
-    by their addresses, on an object storage.
+    ``out`` gets the rows in order, without the features but with the columns in ``OUTPUT_COLUMNS``.
+    The tasks that ``run`` runs must find ``joined`` and the folder ``scratch``, which are on a disk
+    or, by their addresses, on an object storage.
     """
-    with _opened_rows(joined) as file:
+    with _open_parquet(joined) as file:
         groups = range(file.num_row_groups)
     parts = [_Part(model, str(joined), n, f"{scratch}/predicted-{n}.arrow") for n in groups]
     scored = run("predict", _predict_part, parts)
-    return write_tables(out, (read_place([file], 0) for file in scored))
+    return write_tables(out, (read_partition([file], 0) for file in scored))
 
 
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     """Returns the rows with their predictions instead of their features."""
-    package, runtime = _opened(model.find(model.digest), model.digest)
+    package, runtime = _load_model(model.find(model.digest), model.digest)
     name = f"{model.family}:{model.version}"
     scores = score_table(name, package, runtime, table)
     if problem := package.manifest.answer.why_invalid(scores):
@@ -88,26 +90,28 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     predictions = package.manifest.answer.columns(scores)
     rows = table.drop_columns([output.column for output in package.plan.outputs])
     origin = (model.family, model.version, model.digest, model.run)
-    provenance = {n: pa.repeat(v, table.num_rows) for n, v in zip(ADDED[1:], origin, strict=True)}
+    provenance = {
+        n: pa.repeat(v, table.num_rows) for n, v in zip(OUTPUT_COLUMNS[1:], origin, strict=True)
+    }
     for name, column in {**predictions, **provenance}.items():
         rows = rows.append_column(name, column)
     return rows
 
 
 def _predict_part(part: _Part) -> str:
-    with _opened_rows(part.joined) as file:
+    with _open_parquet(part.joined) as file:
         rows = file.read_row_group(part.group)
     write_parts(part.out, [predict_table(part.model, rows)])
     return part.out
 
 
-def _opened_rows(location: Place) -> pq.ParquetFile:
+def _open_parquet(location: ExchangePath) -> pq.ParquetFile:
     files, path = file_system(str(location))
     return pq.ParquetFile(path, filesystem=files, pre_buffer=False)
 
 
 @functools.lru_cache(maxsize=1)
-def _opened(path: Path, digest: str) -> tuple[Package, Runtime]:
+def _load_model(path: Path, digest: str) -> tuple[Package, Runtime]:
     """Loads a model once for all parts that a worker scores."""
     package = load_package(path, digest)
     return package, package.open_runtime()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 _CALLBACK = "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH"
-_ALWAYS: Mapping[str, str] = {
+_BASE_ENV: Mapping[str, str] = {
     "RAY_SERVE_ENABLE_HA_PROXY": "1",
     "RAY_SERVE_THROUGHPUT_OPTIMIZED": "1",
     # The control actor and scripts call handles from threads without an event loop.
@@ -37,7 +37,7 @@ _ALWAYS: Mapping[str, str] = {
     "RAY_SERVE_PROXY_HEALTH_CHECK_PERIOD_S": "2",
 }
 
-SEVERAL_NODES: Mapping[str, str] = {
+MULTI_NODE_ENV: Mapping[str, str] = {
     # A lost machine is noticed within fifteen seconds. Ray's own limits add up to a minute.
     "RAY_health_check_period_ms": "1000",
     "RAY_health_check_timeout_ms": "2000",
@@ -56,7 +56,7 @@ def observes_haproxy(environ: Mapping[str, str]) -> bool:
 
     A cluster started by an earlier release does not, until Ray is restarted.
     """
-    return environ.get(_CALLBACK) == _ALWAYS[_CALLBACK]
+    return environ.get(_CALLBACK) == _BASE_ENV[_CALLBACK]
 
 
 def serve_environment(
@@ -75,7 +75,7 @@ def serve_environment(
     different ones, or they would answer each other's requests.
     """
     return {
-        **_ALWAYS,
+        **_BASE_ENV,
         "RAY_SERVE_HAPROXY_METRICS_PORT": str(metrics_port),
         "RAY_SERVE_HAPROXY_STATS_PORT": str(stats_port),
         "RAY_SERVE_FALLBACK_PROXY_HTTP_PORT": str(fallback_ports[0]),

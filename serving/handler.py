@@ -26,12 +26,12 @@ from tondo.serving.refusals import Refusal, RefusalBuffer, is_denial
 from tondo.serving.web.access import (
     KeyCheck,
     OpenAccess,
-    refuse_other_names,
-    refuse_strangers,
+    require_api_key,
+    require_local_host,
     subject_of,
 )
 from tondo.serving.web.problem import message_of, status_of
-from tondo.serving.web.request_body import GONE, IncomingBody
+from tondo.serving.web.request_body import CLIENT_GONE, IncomingBody
 
 _PROCESS = token_hex(10)
 _COUNT = itertools.count()
@@ -56,46 +56,46 @@ class RequestHandler:
         self.refusals: RefusalBuffer | None = None
         self.is_stopping = False
 
-    def handle_at_once(self, call: Call) -> Any:
+    def handle_inline(self, call: Call) -> Any:
         """Serves a short, fully received request inline. Raises NotLoaded if it must wait."""
-        with Counted(self, call):
+        with RequestScope(self, call):
             if self.is_stopping:
-                raise _stopping()
+                raise _shutdown_error()
             self.check_key(call)
             admitted = self.admission.enter(call.path, call.headers, call.came)
-            with admitted.weighed(len(call.body)):
-                return admitted.timed(self.predictor, call.answer)
+            with admitted.check_cost(len(call.body)):
+                return admitted.run_timed(self.predictor, call.answer)
 
     async def handle(self, call: Call) -> Any:
         """Answers any complete request, as soon as its models are in memory."""
-        with Counted(self, call):
+        with RequestScope(self, call):
             return await self.answer(call)
 
     async def answer(self, call: Call, body: IncomingBody | None = None) -> Any:
         """The reply to a request, whose ``body`` may still be arriving."""
         if self.is_stopping:
-            raise _stopping()
+            raise _shutdown_error()
         if not call.operation.is_open:
             self.check_key(call)
         if call.operation.is_cheap:
             if body is not None:
                 call.body = await body.read(call.headers)
             return await self.predictor.answered(call.answer)
-        admitted = await self.admission.let_in(call.path, call.headers, call.came)
+        admitted = await self.admission.admit(call.path, call.headers, call.came)
         if body is not None:
             call.body = await body.read(call.headers)
             if not admitted.left():
-                admitted.until = GONE
-            admitted.weighed(len(call.body))
+                admitted.until = CLIENT_GONE
+            admitted.check_cost(len(call.body))
         with admitted:
             reply = admitted.answered(self.predictor, call.answer)
-            return await (body.watched(reply, admitted) if body and admitted.is_long else reply)
+            return await (body.await_reply(reply, admitted) if body and admitted.is_long else reply)
 
     def check_key(self, call: Call) -> None:
         """Checks the request's API key. Raises Unauthorized or Forbidden."""
         if isinstance(self.keys, OpenAccess):
-            refuse_other_names(call.headers.get(b"host", b""))
-        refuse_strangers(self.keys, call.headers.get(b"authorization", b""), call.path)
+            require_local_host(call.headers.get(b"host", b""))
+        require_api_key(self.keys, call.headers.get(b"authorization", b""), call.path)
 
     def failed(self, call: Call, error: Exception, is_our_fault: bool = True) -> int:
         """Counts a failed request, and logs an unexpected error. Returns the status."""
@@ -111,7 +111,7 @@ class RequestHandler:
             # The original may have the names of models that are not for this key.
             error.hint = "Check the name, or ask its owner to run: tondo status"
         if not isinstance(error, TondoError):
-            context = {"path": call.path, "status": status, **self._asked(call)}
+            context = {"path": call.path, "status": status, **self._log_context(call)}
             _log.error("request failed", exc_info=error, extra=context)
         if status in (429, 503, 504):
             self.metrics.count("tondo_refused_total", reason=type(error).__name__)
@@ -119,22 +119,22 @@ class RequestHandler:
             self.admission.failed(call.path, status, call.headers)
         return status
 
-    def _asked(self, call: Call) -> dict[str, object]:
+    def _log_context(self, call: Call) -> dict[str, object]:
         """Returns context for an error log: the model version and the request's field names."""
         name = subject_of(call.path).partition("/")[2]
         model = self.predictor.loaded.models.get(name)
         context = {"operation": call.operation.name.removeprefix("grpc_")}
         return context | {
             **({"model": f"{name}, version {model.version}"} if model else {}),
-            **({"fields": fields} if (fields := fields_in(call.body)) else {}),
+            **({"fields": fields} if (fields := request_field_names(call.body)) else {}),
         }
 
 
-def _stopping() -> Unavailable:
+def _shutdown_error() -> Unavailable:
     return Unavailable("the platform is shutting down", "Retry after the platform has restarted.")
 
 
-def fields_in(body: object) -> list[str]:
+def request_field_names(body: object) -> list[str]:
     """The names of the fields in a JSON request, and in its first row."""
     try:
         data = orjson.loads(body) if isinstance(body, bytes) else body
@@ -151,7 +151,7 @@ def fields_in(body: object) -> list[str]:
     ]
 
 
-class Counted:
+class RequestScope:
     """Counts a request at the end of a ``with`` block, and gives it an id if it has none.
 
     From then on, all log lines of this context have the id.
@@ -176,7 +176,7 @@ class Counted:
         if error is not None:
             if isinstance(error, NotLoaded) or not isinstance(error, Exception):
                 return  # the request is retried on the slow path, or was canceled
-            is_our_fault = current_deadline().until != GONE
+            is_our_fault = current_deadline().until != CLIENT_GONE
             status = self._handler.failed(self._call, error, is_our_fault)
         latency_us = (perf_counter_ns() - self._started) / 1_000
         self._handler.metrics.answered(self._call.operation.name, status, latency_us)

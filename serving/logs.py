@@ -24,7 +24,7 @@ def current_ids() -> dict[str, str]:
 
 
 @contextmanager
-def working_on(ids: Ids) -> Iterator[None]:
+def request_context(ids: Ids) -> Iterator[None]:
     """Sets the log context to a request that another process received."""
     request_id = REQUEST_ID.set(ids.get("request_id", ""))
     traceparent = TRACEPARENT.set(ids.get("traceparent", ""))
@@ -35,13 +35,13 @@ def working_on(ids: Ids) -> Iterator[None]:
         TRACEPARENT.reset(traceparent)
 
 
-_PLAIN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
 _process_fields: dict[str, str] = {}
 
 
-def label_lines(**fields: str) -> None:
+def add_log_fields(**fields: str) -> None:
     """Adds fields to all lines of this process, such as the one stream that it works for."""
     _process_fields.update(fields)
 
@@ -58,16 +58,16 @@ class JsonFormatter(logging.Formatter):
             "message": record.getMessage(),
             **_process_fields,
             **current_ids(),
-            **{name: value for name, value in vars(record).items() if _is_given(name)},
+            **{name: value for name, value in vars(record).items() if _is_extra_field(name)},
         }
         if record.exc_info:
             line["error"] = "".join(traceback.format_exception(*record.exc_info))
         return orjson.dumps(line, default=str).decode()
 
 
-def _is_given(name: str) -> bool:
+def _is_extra_field(name: str) -> bool:
     """Whether a record field was added by the caller, rather than by logging or Ray."""
-    return name not in _PLAIN and not name.startswith("_")
+    return name not in _STANDARD_FIELDS and not name.startswith("_")
 
 
 def log_as_json(logger: logging.Logger) -> None:

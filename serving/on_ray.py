@@ -26,12 +26,12 @@ from tondo.features.system.ray_internals import (
     serve_latency_buckets,
     with_fixed_version,
 )
-from tondo.serving.capacity.autoscaling import IMPORTANT, METRIC, ByBusyTime
+from tondo.serving.capacity.autoscaling import IMPORTANT_MODEL_METRIC, METRIC, ByBusyTime
 from tondo.serving.capacity.busy import BusyShare
-from tondo.serving.capacity.cpu_affinity import roam, stay
+from tondo.serving.capacity.cpu_affinity import pin_event_loop, unpin_thread
 from tondo.serving.capacity.dedicated_replicas import (
-    NOTHING,
-    OWN,
+    DEDICATED_PREFIX,
+    NO_RESOURCES,
     SHARED,
     Needs,
     Own,
@@ -48,15 +48,15 @@ from tondo.serving.models.fallback_counts import FallbackUse
 from tondo.serving.monitoring.input_counts import NamedCounts
 from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
 from tondo.serving.prediction_logs.buffer import LogCounts
-from tondo.serving.replica import Replica, Traffic, settle
-from tondo.serving.web.response_buffering import answer_in_one_write
+from tondo.serving.replica import Replica, Traffic, tune_interpreter
+from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastLane
 
 APP = "tondo"
 DEPLOYMENT = "Predictor"
 BuildReplica = Callable[[Whose], Replica]
 """Creates a replica for a tier, for one model, or for the shared models."""
-_LONGEST_S = 30
+_DRAIN_TIMEOUT_S = 30
 """How long a stopping replica may take to drain. This matches the tier 4 deadline."""
 _STOPPING_S = 120.0
 """After this long, a replica assumes that the shutdown was aborted and serves again."""
@@ -72,10 +72,10 @@ class PredictorReplica:
     def __init__(self, build: BuildReplica, place: Whose) -> None:
         log_as_json(_log)
         listen_on_own_address()
-        answer_in_one_write()
+        enable_write_coalescing()
         self._replica = build(place)
         self._replica.start()
-        settle()
+        tune_interpreter()
         FastLane.open(self._replica.http)
         self._busy = BusyShare()
         self._started = SystemClock().now()
@@ -92,7 +92,7 @@ class PredictorReplica:
     def record_autoscaling_stats(self) -> dict[str, float]:
         """Returns load metrics. Serve polls this every few seconds when autoscaling is on."""
         is_important = self._replica.slots.desired.has_important_model
-        return {METRIC: self._busy(), IMPORTANT: float(is_important)}
+        return {METRIC: self._busy(), IMPORTANT_MODEL_METRIC: float(is_important)}
 
     async def __serve_build_asgi_app__(self) -> object:
         """The application that Serve mounts, for requests that do not take the fast lane.
@@ -100,10 +100,10 @@ class PredictorReplica:
         Serve calls this in the event loop that will answer requests.
         """
         loop = asyncio.get_running_loop()
-        loop.set_default_executor(ThreadPoolExecutor(initializer=roam))
+        loop.set_default_executor(ThreadPoolExecutor(initializer=unpin_thread))
         if self._replica.rpc is not None:
             await self._replica.rpc.start()
-        stay()
+        pin_event_loop()
         return self._replica.http
 
     async def predict(self, *arguments: Any, **options: Any) -> dict[str, object]:
@@ -176,7 +176,7 @@ def deploy(
     max_in_flight: int = 256,
     is_spread: bool = False,
     is_awaited: bool = True,
-    needs: Needs = NOTHING,
+    needs: Needs = NO_RESOURCES,
 ) -> None:
     """Creates or updates one application per replica group, and waits until all are ready.
 
@@ -242,7 +242,7 @@ def _scaling(minimum: int, maximum: int, redundant: int, spare_s: float) -> dict
         downscale_delay_s=0,
         policy=policy,
     )
-    return {"autoscaling_config": scaling, "graceful_shutdown_timeout_s": _LONGEST_S}
+    return {"autoscaling_config": scaling, "graceful_shutdown_timeout_s": _DRAIN_TIMEOUT_S}
 
 
 def _target(deployment: Any, build: BuildReplica, group: Whose, are_asked: bool) -> serve.RunTarget:
@@ -284,7 +284,11 @@ def are_spread(groups: Iterable[int]) -> bool:
 def own_replicas() -> dict[str, Own]:
     """The state of the dedicated replicas, by model."""
     applications = serve_applications().items()
-    return {n.removeprefix(OWN): _own(app) for n, app in applications if n.startswith(OWN)}
+    return {
+        n.removeprefix(DEDICATED_PREFIX): _own(app)
+        for n, app in applications
+        if n.startswith(DEDICATED_PREFIX)
+    }
 
 
 def _own(application: Mapping[str, Any]) -> Own:
@@ -299,7 +303,7 @@ def _own(application: Mapping[str, Any]) -> Own:
 def app_name(group: Whose) -> str:
     """The name of the Serve application for a tier, for a model, or for the shared models."""
     if isinstance(group, str):
-        return f"{OWN}{group}"
+        return f"{DEDICATED_PREFIX}{group}"
     return f"{APP}-t{group}" if group else APP
 
 

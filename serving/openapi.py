@@ -15,7 +15,7 @@ from tondo.serving.inputs.tensors import DATATYPES, TEXT
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.web.lines import NDJSON
 from tondo.serving.web.problem import TITLES
-from tondo.serving.web.routes import LONGEST_ARGUMENT, ROUTES, Route
+from tondo.serving.web.routes import MAX_ARGUMENT_LENGTH, ROUTES, Route
 from tondo.training.package.answer import Answer
 
 Schema = Mapping[str, Any]
@@ -33,7 +33,7 @@ _ANY_OBJECT: Schema = {"type": "object"}
 _TIME: Schema = {"type": "string", "format": "date-time"}
 
 
-def whole(**properties: Schema) -> Schema:
+def exact_object(**properties: Schema) -> Schema:
     """Returns the schema of an object with exactly these properties."""
     return _record(properties, required=list(properties))
 
@@ -64,7 +64,7 @@ def native_body(shape: RequestShape | None = None) -> Schema:
 
 
 def _fields(fields: Sequence[Field]) -> Schema:
-    return whole(**{field.name: type_schema(field.dtype) for field in fields})
+    return exact_object(**{field.name: type_schema(field.dtype) for field in fields})
 
 
 def _record(properties: Mapping[str, Schema], required: Sequence[str] = ()) -> Schema:
@@ -112,7 +112,7 @@ REQUESTS: Mapping[str, Schema] = {
         "properties": {
             "id": _TEXT,
             "inputs": {"type": "array", "items": _TENSOR, "minItems": 1},
-            "outputs": {"type": "array", "items": whole(name={"enum": list(OUTPUTS)})},
+            "outputs": {"type": "array", "items": exact_object(name={"enum": list(OUTPUTS)})},
             "parameters": _PARAMETERS,
         },
         "required": ["inputs"],
@@ -120,12 +120,12 @@ REQUESTS: Mapping[str, Schema] = {
 }
 """The request bodies, by operation."""
 
-_MODEL = whole(family=_TEXT, version={"type": "integer"}, arm=_TEXT)
+_MODEL = exact_object(family=_TEXT, version={"type": "integer"}, arm=_TEXT)
 _PARTS = {"parts": {"type": "object", "additionalProperties": _MODEL}}
 _PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
 
-def predicted(answer: Answer | None = None) -> Schema:
+def prediction_schema(answer: Answer | None = None) -> Schema:
     """Returns the prediction response schema; generic if ``answer`` is None."""
     has_classes = answer is None or answer.kind == "classes"
     return _record(
@@ -153,9 +153,9 @@ def _prediction(answer: Answer | None) -> Schema:
     )
 
 
-ANSWERS: Mapping[str, Schema] = {
-    "predict": predicted(),
-    "features": whole(
+RESPONSES: Mapping[str, Schema] = {
+    "predict": prediction_schema(),
+    "features": exact_object(
         service=_TEXT,
         rows={
             "type": "array",
@@ -168,7 +168,7 @@ ANSWERS: Mapping[str, Schema] = {
         request_id=_TEXT,
     ),
     "events": _ANY_OBJECT,
-    "models": whole(
+    "models": exact_object(
         models={
             "type": "array",
             "items": _record(
@@ -189,19 +189,19 @@ ANSWERS: Mapping[str, Schema] = {
             ),
         }
     ),
-    "health": whole(status={"const": "ok"}),
+    "health": exact_object(status={"const": "ok"}),
     "openapi": _ANY_OBJECT,
-    "server": whole(name=_TEXT, version=_TEXT, extensions={"type": "array", "items": _TEXT}),
-    "live": whole(live={"const": True}),
-    "ready": whole(ready={"const": True}),
-    "metadata": whole(
+    "server": exact_object(name=_TEXT, version=_TEXT, extensions={"type": "array", "items": _TEXT}),
+    "live": exact_object(live={"const": True}),
+    "ready": exact_object(ready={"const": True}),
+    "metadata": exact_object(
         name=_TEXT,
         versions={"type": "array", "items": _TEXT},
         platform=_TEXT,
         inputs={"type": "array", "items": _ANY_OBJECT},
         outputs={"type": "array", "items": _ANY_OBJECT},
     ),
-    "model_ready": whole(name=_TEXT, ready={"const": True}),
+    "model_ready": exact_object(name=_TEXT, ready={"const": True}),
     "infer": _record(
         {
             "model_name": _TEXT,
@@ -215,7 +215,7 @@ ANSWERS: Mapping[str, Schema] = {
 }
 """The response bodies for status 200, by operation."""
 
-PROBLEM = whole(
+PROBLEM = exact_object(
     type=_TEXT,
     title=_TEXT,
     status={"type": "integer"},
@@ -227,7 +227,7 @@ PROBLEM = whole(
 
 
 _JSON, _PROBLEM_JSON = "application/json", "application/problem+json"
-_OTHERS = {"predict": (ARROW, NDJSON), "events": (NDJSON,), "infer": (ARROW,)}
+_EXTRA_MEDIA_TYPES = {"predict": (ARROW, NDJSON), "events": (NDJSON,), "infer": (ARROW,)}
 """Extra request media types by operation. Except for events, responses use them too."""
 _EXPLAIN = {
     "name": "explain",
@@ -240,10 +240,10 @@ _EXPLAIN = {
 def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]:
     """The OpenAPI document of all routes, or only of the routes of one model."""
     paths: dict[str, dict[str, Any]] = {}
-    requests, responses = REQUESTS, ANSWERS
+    requests, responses = REQUESTS, RESPONSES
     if model is not None:
         requests = {**REQUESTS, "predict": native_body(model.plan)}
-        responses = {**ANSWERS, "predict": predicted(model.answer)}
+        responses = {**RESPONSES, "predict": prediction_schema(model.answer)}
     for route in ROUTES:
         path = route.path
         if model is not None:
@@ -274,12 +274,12 @@ def _operation(
         "operationId": operation_id,
         "summary": route.says,
         "parameters": [_argument(name) for name in arguments],
-        "responses": {"200": _answer(route.operation, responses), **_problems(route)},
+        "responses": {"200": _success_response(route.operation, responses), **_problems(route)},
     }
     if route.operation in ("predict", "features"):
         operation["parameters"].append(_EXPLAIN)
     if route.operation in requests:
-        content = {_JSON: {"schema": requests[route.operation]}, **_other(route.operation)}
+        content = {_JSON: {"schema": requests[route.operation]}, **_extra_content(route.operation)}
         operation["requestBody"] = {"required": True, "content": content}
     if route.is_open:
         operation["security"] = []
@@ -287,20 +287,20 @@ def _operation(
 
 
 def _argument(name: str) -> dict[str, Any]:
-    schema = {"type": "string", "minLength": 1, "maxLength": LONGEST_ARGUMENT}
+    schema = {"type": "string", "minLength": 1, "maxLength": MAX_ARGUMENT_LENGTH}
     return {"name": name, "in": "path", "required": True, "schema": schema}
 
 
-def _answer(operation: str, responses: Mapping[str, Schema]) -> dict[str, Any]:
-    others = {} if operation == "events" else _other(operation)
+def _success_response(operation: str, responses: Mapping[str, Schema]) -> dict[str, Any]:
+    others = {} if operation == "events" else _extra_content(operation)
     return {
         "description": "Success",
         "content": {_JSON: {"schema": responses[operation]}, **others},
     }
 
 
-def _other(operation: str) -> dict[str, Any]:
-    return {kind.decode(): {} for kind in _OTHERS.get(operation, ())}
+def _extra_content(operation: str) -> dict[str, Any]:
+    return {kind.decode(): {} for kind in _EXTRA_MEDIA_TYPES.get(operation, ())}
 
 
 def _problems(route: Route) -> dict[str, Any]:

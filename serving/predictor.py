@@ -17,33 +17,40 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedMany
+from tondo.features.online.served import ServedBatch
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import CURRENT, SHADOW, model_of
 from tondo.serving.arms.trial import Trial
-from tondo.serving.capacity.cpu_affinity import roam
+from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
 from tondo.serving.inputs.body import Request, read_request
-from tondo.serving.inputs.degradation import Degradation, degradation_of, is_blind
-from tondo.serving.inputs.fields import near_names
+from tondo.serving.inputs.degradation import Degradation, degradation_of, has_no_features
+from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
 from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
-from tondo.serving.models.cache import ModelCache, load_for
-from tondo.serving.models.chain import CHAIN, Chain, Together
+from tondo.serving.models.cache import ModelCache, load_within_deadline
+from tondo.serving.models.chain import CHAIN, Chain, ChainRun
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 from tondo.serving.models.fallback import (
     FallbackAnswer,
     NoFeatures,
     Rows,
-    answer_instead,
-    constant_instead,
-    fitted,
+    fallback_constant,
+    predict_with_fallback,
+    restrict_request,
 )
 from tondo.serving.models.fallback_counts import FallbackCounts
-from tondo.serving.models.model import Check, LoadedModel, Reader, Scored, Version, on_arm
+from tondo.serving.models.model import (
+    Check,
+    FeatureRowReader,
+    LoadedModel,
+    ScoreResult,
+    Version,
+    on_arm,
+)
 from tondo.serving.models.suspension import WatchedModels
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 
 T = TypeVar("T")
 HeldModels = Mapping[str, LoadedModel | Unavailable]
@@ -53,7 +60,7 @@ HeldModels = Mapping[str, LoadedModel | Unavailable]
 class PredictionLog(Protocol):
     """Records answered requests. It never blocks and never raises."""
 
-    def record(self, entry: Entry) -> None:
+    def record(self, entry: PredictionEntry) -> None:
         """Records an answer for the lake, or counts it as dropped."""
         ...
 
@@ -79,7 +86,7 @@ class OnlineFeatures:
     """A feature service that can be read without a model."""
 
     plan: RequestShape
-    reader: Reader
+    reader: FeatureRowReader
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +104,9 @@ class Loaded:
 
 
 NOTHING_LOADED = Loaded({}, {})
-_APART = ThreadPoolExecutor(64, thread_name_prefix="tondo:apart", initializer=roam)
+_SUBPROCESS_WAIT_POOL = ThreadPoolExecutor(
+    64, thread_name_prefix="tondo:apart", initializer=unpin_thread
+)
 """Threads that wait for models running in other processes. They use almost no CPU."""
 _LONG_US = 50_000
 """Faster answers are never late, so their latency is not checked."""
@@ -137,7 +146,7 @@ class Predictor:
         """Replaces the served models and services, starting with the next request."""
         before, after = self._loaded.models, loaded.models
         self._loaded, self.policies = loaded, policies
-        self._watched = self._watched.under(
+        self._watched = self._watched.with_policies(
             policies,
             lambda name: name in before and name in after and before[name].key == after[name].key,
         )
@@ -156,14 +165,14 @@ class Predictor:
             if policy is not None and policy.chain:
                 return self._predict_chain(policy, read_request(body), request_id, explain)
         try:
-            desired = desired or self._desired(name)  # raises the reason if it is not served
+            desired = desired or self._served_version(name)  # raises the reason if it is not served
             if trial is not None:
                 answer = self._predict_with_trial(trial, desired, body, request_id, explain)
             else:
                 answer = self._predict_with_model(name, desired, body, request_id, explain)
         except Exception as error:
             policy, now = self.policies.get(name), self.clock.now()
-            fallback = answer_instead(self.model, self._timed, policy, body, error, now)
+            fallback = predict_with_fallback(self.model, self._call_model, policy, body, error, now)
             if fallback is None:
                 raise
             self._count_fallback(name, fallback.scored)
@@ -183,7 +192,7 @@ class Predictor:
         except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
             what = f"a part of the chain {policy.model!r} is not ready: {error.what}"
             raise Unavailable(what, "Run tondo status to see what it is waiting for.") from None
-        run, started = Together(chain, request, shapes), perf_counter_ns()
+        run, started = ChainRun(chain, request, shapes), perf_counter_ns()
         for part in chain.parts:
             indexes, part_request = run.rows_for(part)
             if indexes:
@@ -193,13 +202,13 @@ class Predictor:
         now, shape = self.clock.now(), run.shape(policy.model)
         version = Version(policy.model, 0, CHAIN)
         q = shape.time(request, now)
-        scored = Scored(run.predictions(), run.served(q), run.degradation())
+        scored = ScoreResult(run.predictions(), run.served(q), run.degradation())
         rows = [{**row.entities, **row.request} for row in request.rows]
         names = [spec.name for spec in (*shape.keys, *shape.fields)]
         rows = [{name: row.get(name) for name in names} for row in rows]
         latency_us = (perf_counter_ns() - started) // 1_000
-        self._log.record(Entry(request_id, version, shape, rows, now, scored, latency_us))
-        return {**_answer(version, scored, request_id), "parts": run.versions}
+        self._log.record(PredictionEntry(request_id, version, shape, rows, now, scored, latency_us))
+        return {**_build_response(version, scored, request_id), "parts": run.versions}
 
     def scores(
         self, name: str, model: LoadedModel, matrix: NDArray[np.float32]
@@ -209,13 +218,13 @@ class Predictor:
         Raises DeadlinePassed, and Unavailable while the model is suspended after repeated failures.
         """
         current_deadline().check()
-        scores = self._timed(name, model.check, model.predict, matrix)
+        scores = self._call_model(name, model.check, model.predict, matrix)
         self.fallback_counts.by_model[name] += 1
         return scores
 
-    def constant(self, name: str, error: Exception) -> Scored | None:
+    def constant(self, name: str, error: Exception) -> ScoreResult | None:
         """The fallback constant for one row after such an error, or None if there is none."""
-        fallback = constant_instead(self.policies.get(name), error)
+        fallback = fallback_constant(self.policies.get(name), error)
         if fallback is not None:
             self._count_fallback(name, fallback)
         return fallback
@@ -230,7 +239,7 @@ class Predictor:
 
         def predict_arm(arm: str, limit: int | None) -> dict[str, Any]:
             subset = request if limit is None else request._replace(rows=request.rows[:limit])
-            desired, read = self._desired(arm), (plan, rows[:limit])
+            desired, read = self._served_version(arm), (plan, rows[:limit])
             return self._predict_with_model(arm, desired, subset, request_id, explain, read)
 
         return trial.answer(rows, [key.name for key in plan.keys], predict_arm)
@@ -249,7 +258,7 @@ class Predictor:
         model, arm = self._ready_model(desired), desired.arm
         request = read_request(body)
         if parsed is not None and parsed[0] is not model.plan:
-            request, parsed = fitted(request, model.plan), None
+            request, parsed = restrict_request(request, model.plan), None
         rows: Rows = model.plan.rows(request) if parsed is None else parsed[1]
         now = self.clock.now()
         q = model.plan.time(request, now)
@@ -258,17 +267,21 @@ class Predictor:
             self._check_degradation(name if arm == CURRENT else model_of(name), scored)
         latency_us = self._elapsed(name, started)
         version = on_arm(model.version, arm)
-        self._log.record(Entry(request_id, version, model.plan, rows, now, scored, latency_us))
+        self._log.record(
+            PredictionEntry(request_id, version, model.plan, rows, now, scored, latency_us)
+        )
         if arm != SHADOW:
             self._count_states(scored.served)
-        return _answer(version, scored, request_id, model.plan if explain else None, q)
+        return _build_response(version, scored, request_id, model.plan if explain else None, q)
 
     def _count_states(self, served: Sequence[Served]) -> None:
-        rows = served.states() if isinstance(served, ServedMany) else [row.states for row in served]
+        rows = (
+            served.states() if isinstance(served, ServedBatch) else [row.states for row in served]
+        )
         for states in rows:
             self._metrics.states(states)
 
-    def _timed(
+    def _call_model(
         self, name: str, check: Check | None, work: Callable[..., T], *arguments: object
     ) -> T:
         """Calls a model, and notes if it fails or takes long."""
@@ -284,15 +297,15 @@ class Predictor:
             self._watched.took(name, latency_us)
         return latency_us
 
-    def _check_degradation(self, name: str, scored: Scored) -> None:
+    def _check_degradation(self, name: str, scored: ScoreResult) -> None:
         """Counts a degraded answer. Raises NoFeatures if the fallback should answer instead."""
         level = scored.degradation.level
-        if level > 1 and is_blind(scored.served) and self.has_fallback(name):
+        if level > 1 and has_no_features(scored.served) and self.has_fallback(name):
             raise NoFeatures("the online store did not respond, and some features have no default")
         self.degraded[name] += 1
         self._metrics.count("tondo_degraded_total", level=str(level))
 
-    def _count_fallback(self, name: str, scored: Scored) -> None:
+    def _count_fallback(self, name: str, scored: ScoreResult) -> None:
         self.degraded[name] += 1
         self.fallback_counts.add_fallback(name, scored.degradation.reason)
         self._metrics.count("tondo_degraded_total", level="4")
@@ -303,10 +316,14 @@ class Predictor:
     ) -> dict[str, object]:
         version, scored, model = fallback.version, fallback.scored, fallback.model
         if model is None:
-            return _answer(version, scored, request_id)
+            return _build_response(version, scored, request_id)
         now = self.clock.now()
-        self._log.record(Entry(request_id, version, model.plan, fallback.rows, now, scored, 0))
-        return _answer(version, scored, request_id, model.plan if explain else None, fallback.q)
+        self._log.record(
+            PredictionEntry(request_id, version, model.plan, fallback.rows, now, scored, 0)
+        )
+        return _build_response(
+            version, scored, request_id, model.plan if explain else None, fallback.q
+        )
 
     def features(
         self, name: str, body: object, request_id: str, *, explain: bool = False
@@ -349,7 +366,7 @@ class Predictor:
 
         Raises UnknownModel, and NotLoaded if it is not in memory.
         """
-        desired = self._desired(name)
+        desired = self._served_version(name)
         if version and version != str(desired.version):
             raise UnknownModel(
                 f"model {name!r} is not served in version {version}",
@@ -357,7 +374,7 @@ class Predictor:
             )
         return self._ready_model(desired)
 
-    def _desired(self, name: str) -> DesiredModel:
+    def _served_version(self, name: str) -> DesiredModel:
         """The version that is served under a name. Raises UnknownModel or DidNotLoad."""
         loaded = self._loaded
         if (desired := loaded.models.get(name)) is not None:
@@ -368,7 +385,9 @@ class Predictor:
         if (policy := self.policies.get(name)) is not None and not policy.chain:
             what = f"model {name!r} is not served: its deployment has no version ready yet"
             raise UnknownModel(what, "To see what it is waiting for, run: tondo status")
-        raise UnknownModel(f"model {name!r} is not served", near_names(name, list(loaded.models)))
+        raise UnknownModel(
+            f"model {name!r} is not served", suggest_names(name, list(loaded.models))
+        )
 
     def _ready_model(self, desired: DesiredModel) -> LoadedModel:
         """The model, if this thread can call it now. Otherwise raises NotLoaded or NeedsThread."""
@@ -405,7 +424,7 @@ class Predictor:
                 desired, needs_thread = error.desired, isinstance(error, NeedsThread)
             if needs_thread:
                 predictor = predictor._snapshot(predictor.loaded, predictor._held, may_wait=True)
-                executor = _APART
+                executor = _SUBPROCESS_WAIT_POOL
             else:
                 predictor = await predictor.having(desired)
 
@@ -422,7 +441,7 @@ class Predictor:
         if desired is None:
             raise TypeError("having() missing 1 required argument: 'desired'")
         while True:
-            model = await load_for(self._models, desired)
+            model = await load_within_deadline(self._models, desired)
             loaded = self._loaded
             latest = loaded.models.get(desired.name, desired)
             if latest.key == desired.key:
@@ -443,12 +462,16 @@ class Predictor:
         try:
             return self._loaded.services[name]
         except KeyError:
-            hint = near_names(name, list(self._loaded.services))
+            hint = suggest_names(name, list(self._loaded.services))
             raise NotFound(f"feature service {name!r} is not served", hint) from None
 
 
-def _answer(
-    version: Version, scored: Scored, request_id: str, plan: RequestShape | None = None, q: int = 0
+def _build_response(
+    version: Version,
+    scored: ScoreResult,
+    request_id: str,
+    plan: RequestShape | None = None,
+    q: int = 0,
 ) -> dict[str, object]:
     """Builds the response, with feature provenance if ``plan`` is given."""
     answer: dict[str, object] = {

@@ -15,8 +15,8 @@ UNKNOWN = "unknown"
 """The actor of a request without known credentials."""
 OTHERS = "others"
 """The catch-all path for a caller with too many distinct rejected requests."""
-_MOST_PER_CALLER = 500
-_LONGEST = 1_000
+_MAX_PER_CALLER = 500
+_MAX_LENGTH = 1_000
 _RETRY_S = 30.0
 _log = logging.getLogger("tondo.audit")
 
@@ -55,8 +55,8 @@ class RefusalBuffer:
 
     def add(self, refusal: Refusal) -> None:
         """Counts one request."""
-        if max(len(refusal.path), len(refusal.reason)) > _LONGEST:
-            path, reason = refusal.path[:_LONGEST], refusal.reason[:_LONGEST]
+        if max(len(refusal.path), len(refusal.reason)) > _MAX_LENGTH:
+            path, reason = refusal.path[:_MAX_LENGTH], refusal.reason[:_MAX_LENGTH]
             refusal = refusal._replace(path=path, reason=reason)
         with self._lock:
             self._count(refusal, 1)
@@ -83,7 +83,7 @@ class RefusalBuffer:
 
     def _count(self, refusal: Refusal, count: int) -> None:
         counts = self._counts.setdefault((refusal.actor, refusal.interface), Counter())
-        if refusal not in counts and len(counts) >= _MOST_PER_CALLER:
+        if refusal not in counts and len(counts) >= _MAX_PER_CALLER:
             refusal = refusal._replace(path=OTHERS, what=refusal.interface, reason="")
         counts[refusal] += count
 

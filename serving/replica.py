@@ -64,7 +64,7 @@ class Replica:
 
     def start(self) -> None:
         """Starts the log and the metrics, and serves the state in the state file."""
-        tables.get_ready()
+        tables.warm_up_arrow()
         self.log.start()
         self._stop_metrics = self.metrics.start()
         self.catch_up()
@@ -99,11 +99,11 @@ class Replica:
         """Predicts for a caller in the cluster, with the same rules as over HTTP."""
 
         def answer(held: Predictor, call: Call) -> dict[str, object]:
-            return held.predict(model, _parsed(body), call.id, explain=explain)
+            return held.predict(model, _parse_body(body), call.id, explain=explain)
 
         operation = ServedOperation("handle_predict", answer, is_open=True)
         path = f"/v1/models/{quote(model, safe='')}"
-        return await self._handled(operation, path, body, request_id, timeout_s)
+        return await self._handle(operation, path, body, request_id, timeout_s)
 
     async def features(
         self,
@@ -116,13 +116,13 @@ class Replica:
         """Reads online features for a caller in the cluster, with the same rules as over HTTP."""
 
         def answer(held: Predictor, call: Call) -> dict[str, object]:
-            return held.features(service, _parsed(body), call.id, explain=explain)
+            return held.features(service, _parse_body(body), call.id, explain=explain)
 
         operation = ServedOperation("handle_features", answer, is_open=True)
         path = f"/v1/features/{quote(service, safe='')}"
-        return await self._handled(operation, path, body, request_id, timeout_s)
+        return await self._handle(operation, path, body, request_id, timeout_s)
 
-    async def _handled(
+    async def _handle(
         self,
         operation: ServedOperation,
         path: str,
@@ -172,17 +172,17 @@ class Replica:
             self.app.handler.refusals.flush()
 
 
-def _parsed(body: Body) -> object:
+def _parse_body(body: Body) -> object:
     return parse_json(body) if isinstance(body, bytes) else body
 
 
-_ALLOCATIONS = 5_000
+_GC_THRESHOLD = 5_000
 """The number of allocations between garbage collections, a few MiB at most."""
 _SWITCH_INTERVAL_S = 0.0001
 """How long the event loop waits for a thread that scores a long request or loads a model."""
 
 
-def settle() -> None:
+def tune_interpreter() -> None:
     """Excludes all existing objects from garbage collection, and makes collections rare.
 
     Otherwise the collector would scan these objects every few thousand predictions, which takes a
@@ -191,5 +191,5 @@ def settle() -> None:
     """
     gc.collect()
     gc.freeze()
-    gc.set_threshold(_ALLOCATIONS)
+    gc.set_threshold(_GC_THRESHOLD)
     sys.setswitchinterval(_SWITCH_INTERVAL_S)

@@ -17,17 +17,17 @@ from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.serving.admission import headers_of
 from tondo.serving.handler import RequestHandler
-from tondo.serving.inference.request import InferRequest, checked_request
-from tondo.serving.inference.scores import Inferred, infer, ready_model
+from tondo.serving.inference.request import InferRequest, parse_infer_request
+from tondo.serving.inference.scores import InferResult, infer, ready_model
 from tondo.serving.inputs.body import MAX_BODY
 from tondo.serving.inputs.call import Call, ServedOperation
 from tondo.serving.inputs.tensors import TEXT, RawBytes, raw_bytes
 from tondo.serving.predictor import Predictor
-from tondo.serving.web.answers import described
+from tondo.serving.web.answers import model_metadata
 from tondo.serving.web.problem import reason_of, status_of
 
 MAX_IN_FLIGHT = 512
-_LONGEST_REASON = 2_000
+_MAX_REASON_LENGTH = 2_000
 """The reason is sent in a header, whose length is limited."""
 _CODES = {
     400: grpc.StatusCode.INVALID_ARGUMENT,
@@ -69,12 +69,12 @@ def _model_ready(predictor: Predictor, call: Call) -> Any:
 
 def _metadata(predictor: Predictor, call: Call) -> Any:
     model = ready_model(predictor, call.body.name, call.body.version)
-    return metadata_message(described(call.body.name, model))
+    return metadata_message(model_metadata(call.body.name, model))
 
 
 def _infer(predictor: Predictor, call: Call) -> Any:
     name, version = call.body.model_name, call.body.model_version
-    return written(infer(predictor, name, version, lambda: read_message(call.body)))
+    return response_message(infer(predictor, name, version, lambda: read_message(call.body)))
 
 
 OPERATIONS = {
@@ -132,7 +132,7 @@ class RpcServer:
         except Exception as error:
             code = _CODES.get(status_of(error)[0], grpc.StatusCode.INTERNAL)
             log_id = ("x-request-id", call.id)
-            await context.abort(code, reason_of(error, call.id)[:_LONGEST_REASON], (log_id,))
+            await context.abort(code, reason_of(error, call.id)[:_MAX_REASON_LENGTH], (log_id,))
 
 
 def _call(operation: ServedOperation, message: Any, context: Any) -> Call:
@@ -179,7 +179,7 @@ def read_message(message: Any) -> InferRequest:
         "parameters": {"binary_data_output": bool(raw)},
     }
     content = raw[0] if len(raw) == 1 else b"".join(raw)
-    return checked_request(request, RawBytes(memoryview(content)))
+    return parse_infer_request(request, RawBytes(memoryview(content)))
 
 
 def metadata_message(metadata: dict[str, Any]) -> Any:
@@ -191,7 +191,7 @@ def metadata_message(metadata: dict[str, Any]) -> Any:
     return messages.ModelMetadataResponse(**{**metadata, **tensors})
 
 
-def written(result: Inferred) -> Any:
+def response_message(result: InferResult) -> Any:
     """The response, with raw or typed values as in the request."""
     message = messages.ModelInferResponse(
         model_name=result.name, model_version=result.version, id=result.request.id

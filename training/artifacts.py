@@ -17,7 +17,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.package.digest import files_of, tree_digest
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
-_GONE = ".gone-"
+_TRASH_PREFIX = ".gone-"
 """The file name prefix of an artifact that is being deleted."""
 
 
@@ -94,7 +94,7 @@ class LocalArtifacts(ArtifactStore):
                 f"artifact {digest[:12]}… at {path} is damaged: its digest has changed",
                 "Restore it from a backup, or train the model again. It was not loaded.",
             )
-        return part_of(path, part) if part else path
+        return part_path(path, part) if part else path
 
     def __contains__(self, digest: str) -> bool:
         return self.place(digest).exists()
@@ -105,18 +105,18 @@ class LocalArtifacts(ArtifactStore):
         return sum(file.stat().st_size for file in files)
 
     def remove(self, digest: str, before: int) -> bool:
-        path, trash_path = self.place(digest), self._root / f"{_GONE}{digest}"
+        path, trash_path = self.place(digest), self._root / f"{_TRASH_PREFIX}{digest}"
         self._empty_trash(before)  # clean up after a killed process
-        if path.exists() and _time_of(path) < before:
+        if path.exists() and _stored_at(path) < before:
             path.rename(trash_path)
             self._empty_trash(before)
         return not path.exists()
 
     def _empty_trash(self, before: int) -> None:
         """Completes pending deletions, but restores artifacts that were just stored again."""
-        for trash_path in self._root.glob(f"{_GONE}*"):
-            if _time_of(trash_path) >= before:
-                _move(trash_path, self.place(trash_path.name.removeprefix(_GONE)))
+        for trash_path in self._root.glob(f"{_TRASH_PREFIX}*"):
+            if _stored_at(trash_path) >= before:
+                _move(trash_path, self.place(trash_path.name.removeprefix(_TRASH_PREFIX)))
             delete(trash_path)
 
     def keep_only(self, digests: Collection[str]) -> None:
@@ -166,7 +166,7 @@ class LocalArtifacts(ArtifactStore):
         _sync_folder(path.parent)
 
 
-def _time_of(path: Path) -> int:
+def _stored_at(path: Path) -> int:
     """Returns the time when an artifact was last stored, in UTC µs."""
     return path.stat().st_mtime_ns // 1_000
 
@@ -179,7 +179,7 @@ def delete(place: Path) -> None:
         place.unlink(missing_ok=True)
 
 
-def part_of(artifact_path: Path, name: str) -> Path:
+def part_path(artifact_path: Path, name: str) -> Path:
     """Returns the named subfolder of an artifact. Raises NotFound."""
     folders = {path.name: path for path in artifact_path.iterdir() if path.is_dir()}
     if name not in folders:

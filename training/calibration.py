@@ -11,7 +11,7 @@ from tondo.training.package.arrays import Floats
 _STANDARD_ERRORS = 3
 _RELATIVE_BIAS = 0.5
 """The smallest bias to report, as a fraction of the rarer outcome's rate."""
-_SMALLEST = 1e-7
+_MIN_PROBABILITY = 1e-7
 _HINT = (
     "Use them only for ranking, or look for the cause: class weights, sampling, overfitting, or a "
     "rate that has changed since the training rows."
@@ -34,7 +34,7 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
             return
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
     classes = labels.astype(np.int64)
-    losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _SMALLEST))
+    losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _MIN_PROBABILITY))
     constant = -np.log(np.bincount(classes)[classes] / len(classes))
     if _is_clearly_positive(losses - constant):
         yield (

@@ -14,10 +14,10 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr, col, micros
-from tondo.features.values.checks import checked_duration, set_fields
+from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
-from tondo.training.kinds import KINDS, Kind, kind_of
+from tondo.training.kinds import KINDS, OutputKind, kind_of
 from tondo.training.splits import ENDS, Split
 from tondo.training.splits import Period as Period
 from tondo.training.splits import RandomSplit as RandomSplit
@@ -42,8 +42,8 @@ SPOT = "tondo-spot"
 """The label of spot (preemptible) nodes; its value is ``true``."""
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
-_LISTS = ("baselines", "without")
-_FITTING = ("half_life", "refit")
+_LIST_SETTINGS = ("baselines", "without")
+_FIT_SETTINGS = ("half_life", "refit")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -91,13 +91,13 @@ class Spine:
         }
 
 
-def _names(value: Any) -> tuple[str, ...]:
+def _parse_names(value: Any) -> tuple[str, ...]:
     """Parses comma-separated names from the command line."""
     text = "" if value in (None, False, "none") else str(value)
     return tuple(name.strip() for name in text.split(",") if name.strip())
 
 
-def _whole(name: str, value: Any) -> int:
+def _parse_int(name: str, value: Any) -> int:
     """Parses a whole number of at most 64 bits from the command line."""
     try:
         number = int(value)
@@ -109,7 +109,7 @@ def _whole(name: str, value: Any) -> int:
     return number
 
 
-def _moment(name: str, value: Any) -> datetime | int:
+def _parse_time(name: str, value: Any) -> datetime | int:
     """Parses a time from the command line: UTC µs, or RFC 3339 with a time zone."""
     try:
         moment = datetime.fromisoformat(value) if isinstance(value, str) else value
@@ -184,7 +184,7 @@ class Resources:
             set_fields(self, workers=tuple(self.workers))
         if self.time_limit:
             set_fields(
-                self, time_limit=checked_duration("Resources", "time_limit", self.time_limit)
+                self, time_limit=validate_duration("Resources", "time_limit", self.time_limit)
             )
         if min(self.cpus, self.gpus, self.memory) < 0:
             raise DefinitionError("resources cannot be negative", "Omit the ones you don't need.")
@@ -322,7 +322,7 @@ class CanvasModel:
             raise DefinitionError(f"{self.family}: refit must be true or false, not {self.refit!r}")
         if not self.half_life:
             return
-        half_life = checked_duration(self.family, "half_life", self.half_life, SECOND)
+        half_life = validate_duration(self.family, "half_life", self.half_life, SECOND)
         set_fields(self, half_life=half_life)
         if self.spine.time == ARRIVED:
             raise DefinitionError(
@@ -389,7 +389,7 @@ class CanvasModel:
         return frozenset(name.replace(":", "__") for name in self.without)
 
     @property
-    def kind(self) -> Kind:
+    def kind(self) -> OutputKind:
         """The default objective and the metrics for the model's output type."""
         return KINDS[self.answer_kind]
 
@@ -409,15 +409,15 @@ class CanvasModel:
         changes: dict[str, Any] = {}
         for name, value in settings.items():
             if name in SETTINGS:
-                changes[name] = _whole(name, value)
-            elif name in _LISTS:
-                changes[name] = _names(value)
-            elif name in _FITTING:
+                changes[name] = _parse_int(name, value)
+            elif name in _LIST_SETTINGS:
+                changes[name] = _parse_names(value)
+            elif name in _FIT_SETTINGS:
                 changes[name] = value
             elif name in ENDS:
-                ends[name] = _moment(name, value)
+                ends[name] = _parse_time(name, value)
             elif isinstance(value, int):
-                parameters[name] = value if isinstance(value, bool) else _whole(name, value)
+                parameters[name] = value if isinstance(value, bool) else _parse_int(name, value)
             else:
                 parameters[name] = value
         return replace(self, split=self.split.ending(**ends), parameters=parameters, **changes)
@@ -425,7 +425,7 @@ class CanvasModel:
     def settings(self) -> dict[str, Any]:
         """Returns all settings that affect the trained model, for its lineage."""
         settings = {name: getattr(self, name) for name in SETTINGS}
-        settings |= {name: value for name in _FITTING if (value := getattr(self, name))}
+        settings |= {name: value for name in _FIT_SETTINGS if (value := getattr(self, name))}
         if self.without:
             settings["without"] = ",".join(self.without)
         return {**self.parameters, "objective": self.objective, **settings, **self.split.ends()}

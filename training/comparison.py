@@ -17,28 +17,28 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.evaluation import Evaluation, outcomes
-from tondo.training.learned_rows import LearnedRows
-from tondo.training.metrics import RISING, Outcomes, measure
+from tondo.training.learned_rows import SeenRows
+from tondo.training.metrics import HIGHER_IS_BETTER, Outcomes, measure
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.own_code.process import CodeFailed
-from tondo.training.paired import Predictions, chance_margin, groups_of
+from tondo.training.paired import Predictions, chance_margin, jackknife_groups
 from tondo.training.progress import Progress
 from tondo.training.promotion import Margin, Numbers, no_margin
-from tondo.training.retrieval import items_of, judged
+from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.spine import LABEL
 from tondo.training.steps import RunContext
 from tondo.training.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 
 Join = Callable[[ServicePlan, pa.Table], pa.Table]
 """Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
-FEWEST_ROWS = 30
+MIN_UNSEEN_ROWS = 30
 """The minimum number of test rows unseen by the champion for a meaningful comparison."""
 _AUC_NOISE = 0.1
 
 
-def frame_of(
+def frame_for_service(
     service: str, frames: Mapping[str, TrainingFrame], plans: Mapping[str, ServicePlan]
 ) -> TrainingFrame:
     """The training frame of a service, or another frame that has all of its columns.
@@ -100,7 +100,7 @@ class Champion:
     """The version to beat. If ``learned`` is None, the test rows are assumed to be unseen."""
 
     package: Package
-    learned: LearnedRows | None = None
+    learned: SeenRows | None = None
     join: Join | None = None
 
 
@@ -116,14 +116,15 @@ def compare_with_champion(
     # Classes may differ, other parts may not.
     if answer != champion_answer and not answer.kind == champion_answer.kind == "classes":
         return Comparison(
-            problem=f"it predicts {_described(champion_answer)}, not {_described(answer)}"
+            problem=f"it predicts {_describe_output(champion_answer)}, not "
+            f"{_describe_output(answer)}"
         )
     test, total = dataset.test, len(dataset.test.label)
     unseen, is_certain = unseen_rows(model, test, champion.learned)
     candidate = Predictions(outcomes(test, scores).take(unseen), answer)
     problem = ""
     if len(unseen) < total and (
-        len(unseen) < FEWEST_ROWS or candidate.metric(model.metric) is None
+        len(unseen) < MIN_UNSEEN_ROWS or candidate.metric(model.metric) is None
     ):
         amount = f"{total - len(unseen):,} of the" if len(unseen) else "all"
         verb = "was trained" if is_certain else "may have been trained"
@@ -147,7 +148,7 @@ def compare_with_champion(
     def margin(metric: str) -> float:
         if (level := model.gates.significance) is None:
             return 0.0
-        groups = groups_of(model, test.table)[unseen]
+        groups = jackknife_groups(model, test.table)[unseen]
         return chance_margin(metric, candidate, rival, groups, level)
 
     comparison = Comparison(measure(rival.outcomes, champion_answer), margin=margin)
@@ -192,10 +193,10 @@ def _has_collapsed(metric: str, value: float, before: float | None) -> bool:
         return value < min((before + 0.5) / 2, before - _AUC_NOISE)
     if before is None:
         return False
-    return value < before / 2 if metric in RISING else value > 2 * before
+    return value < before / 2 if metric in HIGHER_IS_BETTER else value > 2 * before
 
 
-def unseen_rows(model: CanvasModel, test: Split, learned: LearnedRows | None) -> tuple[Ints, bool]:
+def unseen_rows(model: CanvasModel, test: Split, learned: SeenRows | None) -> tuple[Ints, bool]:
     """Returns the indexes of test rows the champion has not seen, and whether that is certain."""
     if learned is None:
         return np.arange(len(test.label)), True
@@ -209,17 +210,17 @@ def _champion_outcomes(dataset: Dataset, champion: Champion) -> Outcomes:
     """Returns the champion's predictions for all test rows. Prediction errors propagate."""
     package, test, answer = champion.package, dataset.test, champion.package.manifest.answer
     rows = _their_features(test.table, dataset.plan, package.plan, champion.join)
-    items = items_of(dataset)
+    items = retrieval_items(dataset)
     if items is not None:
         items = _their_features(items, dataset.plan, package.plan, champion.join)
-    scores = judged(package, items).predict(package.prepare_table(rows))
+    scores = evaluation_runtime(package, items).predict(package.prepare_table(rows))
     answer.check(scores)
     if answer != dataset.answer:  # the classes of other training rows
         test = replace(test, label=label_values(answer, test.table.column(LABEL)))
     return outcomes(test, scores)
 
 
-def _described(answer: Answer) -> str:
+def _describe_output(answer: Answer) -> str:
     return " ".join([answer.kind, ", ".join(answer.names)]).strip()
 
 

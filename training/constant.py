@@ -14,10 +14,10 @@ from tondo.training.dataset import Dataset, Split
 from tondo.training.metrics import Outcomes, levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.paired import Predictions, advantage, chance_margin, groups_of
-from tondo.training.training_rows import combined, recency_weights
+from tondo.training.paired import Predictions, advantage, chance_margin, jackknife_groups
+from tondo.training.training_rows import concat_splits, recency_weights
 
-_LEVEL = 0.05
+_SIGNIFICANCE = 0.05
 """The significance level for the comparison with a constant."""
 _ROUNDING = 1e-6
 
@@ -29,12 +29,12 @@ class ConstantCheck:
     problem: str = ""
     doubt: str = ""
 
-    def why_held(self, gates: Gates) -> str:
+    def hold_reason(self, gates: Gates) -> str:
         """Returns the reason the gates hold the model back, or "" if it passes."""
         return self.problem or (self.doubt if gates.significance else "")
 
 
-class _Guessing(Predictions):
+class _RandomGuesses(Predictions):
     """Guesses each class as often as it occurs, which is the best macro F1 without any features."""
 
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
@@ -68,32 +68,36 @@ def check_against_constant(
 
     def reference(splits: Sequence[Split], scores: Floats) -> Predictions:
         fixed = _predictions(answer, splits, scores)
-        return _Guessing(fixed.outcomes, answer) if metric == "f1" else fixed
+        return _RandomGuesses(fixed.outcomes, answer) if metric == "f1" else fixed
 
     def lead(predictions: Predictions, other: Predictions) -> float:
         return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
 
     def is_beyond_chance(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
-        return lead(predictions, other) > chance_margin(metric, predictions, other, groups, _LEVEL)
+        return lead(predictions, other) > chance_margin(
+            metric, predictions, other, groups, _SIGNIFICANCE
+        )
 
-    training_rows = combined(dataset.train, dataset.validate) if model.refit else dataset.train
+    training_rows = concat_splits(dataset.train, dataset.validate) if model.refit else dataset.train
     weighted = constant(training_rows, dataset.test, is_weighted=True)
     unweighted = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
     constants = [reference([dataset.test], scores) for scores in (*unweighted, weighted)]
     best_constant = min(constants, key=lambda each: lead(candidate, each))
     bound = best_constant.metric(metric) or 0.0
-    rival = "random guessing" if isinstance(best_constant, _Guessing) else "a constant prediction"
+    rival = (
+        "random guessing" if isinstance(best_constant, _RandomGuesses) else "a constant prediction"
+    )
     if lead(candidate, best_constant) <= _ROUNDING * abs(bound):
         return ConstantCheck(
             f"{metric} {score_text(value)} is no better than the {score_text(bound)} of {rival}"
         )
     if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
         return ConstantCheck("it makes the same constant prediction for every test row")
-    groups = groups_of(model, dataset.test.table)
+    groups = jackknife_groups(model, dataset.test.table)
     if is_beyond_chance(candidate, best_constant, groups):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
-    validation_groups = groups_of(model, dataset.validate.table)
+    validation_groups = jackknife_groups(model, dataset.validate.table)
     before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
     if (unseen := validation()) is not None and is_beyond_chance(
         _predictions(answer, splits, np.concatenate([unseen, test])),

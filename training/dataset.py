@@ -15,15 +15,15 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.offline.splits import rows_of
+from tondo.features.offline.splits import select_split
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.package import MatrixColumn, Package, compile_table, matrix_columns
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Ints, Matrix
-from tondo.training.package.columns import MOST_CATEGORIES, MOST_KEYS, token_columns
+from tondo.training.package.columns import MAX_CATEGORIES, MAX_EMBEDDING_KEYS, token_columns
 from tondo.training.package.manifest import column_data
-from tondo.training.package.own_code.values import frame_of_values, whole_columns
+from tondo.training.package.own_code.values import frame_of_values, unexpanded_columns
 from tondo.training.pretrained import pretrained_file
 from tondo.training.spine import LABEL
 from tondo.training.trainers.settings import settings_of
@@ -31,7 +31,7 @@ from tondo.training.trainers.settings import settings_of
 GROUP = "__group"
 """The column of a split's file that says which rows are ranked together."""
 WEIGHT = "__weight"
-MOST_CLASSES = 1_000
+MAX_CLASSES = 1_000
 PART_VALUES = 1 << 23
 """The maximum number of values per row group, so that trainers can stream a split's file."""
 
@@ -117,7 +117,7 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
     labeled = table.filter(pc.is_valid(table.column(LABEL)))
     parts = split_rows(model, labeled)
     columns = _columns(model, frame.plan, labeled, parts["train"])
-    answer = _answer(model, parts["train"])
+    answer = _output_type(model, parts["train"])
     prepare = compile_table(frame.plan, columns)
     return Dataset(
         frame.plan,
@@ -126,7 +126,7 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
         unlabelled=table.num_rows - labeled.num_rows,
         outside=labeled.num_rows - sum(part.num_rows for part in parts.values()),
         answer=answer,
-        inputs=whole_columns(frame.plan, columns, model.columns is not None),
+        inputs=unexpanded_columns(frame.plan, columns, model.columns is not None),
     )
 
 
@@ -142,7 +142,7 @@ def _columns(
         tokenizer = pretrained_file(settings["pretrained"], "tokenizer.json").read_text("utf-8")
         columns = token_columns(plan, declared, tokenizer, settings["max_tokens"])
     else:
-        max_categories = MOST_KEYS if model.framework == "torch" else MOST_CATEGORIES
+        max_categories = MAX_EMBEDDING_KEYS if model.framework == "torch" else MAX_CATEGORIES
         columns = matrix_columns(plan, declared, rows, train, max_categories)
     included = tuple(column for column in columns if column.name not in model.left_out)
     if not included:
@@ -153,7 +153,7 @@ def _columns(
 def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
     """Splits labeled rows, preserving their order. Raises BadInput if a split is empty."""
     time, split = _times(model, rows), model.split
-    parts = {k: rows_of(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
+    parts = {k: select_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
     for name, part in parts.items():
         if part.num_rows:
             continue
@@ -221,24 +221,24 @@ def _range_hint(time: Ints) -> str:
     return f"Choose periods between {first} and {last} (UTC), where the frame has rows."
 
 
-def _answer(model: CanvasModel, train: pa.Table) -> Answer:
+def _output_type(model: CanvasModel, train: pa.Table) -> Answer:
     """Returns the model's output type, taking any classes from the training rows."""
     if model.answer_kind == "classes":
         classes = pc.unique(train.column(LABEL)).to_pylist()
-        if not 2 <= len(classes) <= MOST_CLASSES:
+        if not 2 <= len(classes) <= MAX_CLASSES:
             raise BadInput(
                 f"{model.family} has {len(classes):,} classes in the train period, "
-                f"not 2 to {MOST_CLASSES:,}",
+                f"not 2 to {MAX_CLASSES:,}",
                 "Choose another period or label. To predict a number, use answer='value'.",
             )
-        return Answer("classes", tuple(sorted(classes, key=_as_people_sort)))
+        return Answer("classes", tuple(sorted(classes, key=_natural_sort_key)))
     if model.answer_kind == "quantiles":
         return Answer("quantiles", tuple(f"{level:g}" for level in model.quantiles))
     names = tuple(model.spine.labels()) if model.answer_kind == "values" else ()
     return Answer(model.answer_kind, names)
 
 
-def _as_people_sort(name: str) -> tuple[float, str]:
+def _natural_sort_key(name: str) -> tuple[float, str]:
     """Returns a sort key that orders numbers by value, before all other strings."""
     try:
         return float(name), name
@@ -277,7 +277,7 @@ def _hashes(names: pa.Array) -> Floats:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Rows:
+class TrainingRows:
     """A trainer's input: a split's matrix, labels, groups and weights."""
 
     matrix: Matrix
@@ -285,9 +285,9 @@ class Rows:
     group: Ints | None = None
     weight: Floats | None = None
 
-    def take(self, index: Ints | slice) -> Rows:
+    def take(self, index: Ints | slice) -> TrainingRows:
         """Returns the rows at the given indexes."""
-        return Rows(
+        return TrainingRows(
             np.asarray(self.matrix[index]),
             self.label[index],
             None if self.group is None else self.group[index],
@@ -295,7 +295,7 @@ class Rows:
         )
 
 
-ReadParts = Callable[[Path, int, int], Iterator[Rows]]
+ReadParts = Callable[[Path, int, int], Iterator[TrainingRows]]
 """A function that reads one shard of a split file in batches, like ``read_parts``."""
 
 
@@ -317,7 +317,7 @@ def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
     return path
 
 
-def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Rows]:
+def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[TrainingRows]:
     """Reads one shard of a file written by ``write_split``, a row group at a time.
 
     A shard is every ``shards``-th row, except that ranking groups stay together.
@@ -326,11 +326,11 @@ def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Rows]:
     with pq.ParquetFile(path) as file:
         for number in range(file.num_row_groups):
             table = file.read_row_group(number)
-            yield _share(table, (shard - offset) % shards, shard, shards)
+            yield _select_shard(table, (shard - offset) % shards, shard, shards)
             offset += table.num_rows
 
 
-def _share(table: pa.Table, offset: int, shard: int, shards: int) -> Rows:
+def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> TrainingRows:
     names = [name for name in table.column_names if name not in (LABEL, GROUP, WEIGHT)]
     matrix = np.column_stack([table.column(name).to_numpy() for name in names])
     label, group = table.column(LABEL), None
@@ -340,7 +340,7 @@ def _share(table: pa.Table, offset: int, shard: int, shards: int) -> Rows:
         chosen = np.flatnonzero(group % shards == shard)
     is_multi_target = pa.types.is_list(label.type)
     labels = np.array(label.to_pylist()) if is_multi_target else label.to_numpy()
-    return Rows(
+    return TrainingRows(
         np.ascontiguousarray(matrix[chosen], dtype=np.float32),
         np.asarray(labels[chosen], dtype=np.float64),
         None if group is None else group[chosen],
@@ -348,7 +348,7 @@ def _share(table: pa.Table, offset: int, shard: int, shards: int) -> Rows:
     )
 
 
-def joined(parts: Iterable[Rows]) -> Rows:
+def concat_rows(parts: Iterable[TrainingRows]) -> TrainingRows:
     """Concatenates batches of rows in memory."""
     first, *others = parts
     if not others:
@@ -356,7 +356,7 @@ def joined(parts: Iterable[Rows]) -> Rows:
     batches = [first, *others]
     groups = [part.group for part in batches if part.group is not None]
     weights = [part.weight for part in batches if part.weight is not None]
-    return Rows(
+    return TrainingRows(
         np.concatenate([part.matrix for part in batches]),
         np.concatenate([part.label for part in batches]),
         np.concatenate(groups) if groups else None,
@@ -364,9 +364,9 @@ def joined(parts: Iterable[Rows]) -> Rows:
     )
 
 
-def read_rows(path: Path, shard: int = 0, shards: int = 1) -> Rows:
+def read_rows(path: Path, shard: int = 0, shards: int = 1) -> TrainingRows:
     """Reads one shard of a split file into memory."""
-    return joined(read_parts(path, shard, shards))
+    return concat_rows(read_parts(path, shard, shards))
 
 
 def read_split(path: Path, shard: int = 0, shards: int = 1) -> tuple[Matrix, Floats]:

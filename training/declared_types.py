@@ -14,15 +14,15 @@ from tondo.features.language.types import infer
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import output_types
-from tondo.training.package.file_columns import listed
-from tondo.training.package.own_code.archive import read_about, with_about
+from tondo.training.package.file_columns import join_names
+from tondo.training.package.own_code.archive import read_metadata, with_metadata
 from tondo.training.package.own_code.independence import are_same
 from tondo.training.package.own_code.main import DECLARED
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.own_code.runtime import OwnCodeRuntime
 from tondo.training.package.runtimes import FILES
 
-_ROWS, _VALUES, _SECONDS = 100, 16, 30
+_SAMPLE_ROWS, _MAX_DISTINCT_VALUES, _TIMEOUT_S = 100, 16, 30
 _CONVERSIONS = {"bool": "eq(1)", "int": 'astype("Int64")'}
 """With a missing value, astype(bool) would give True, and astype(int) an error."""
 
@@ -30,7 +30,7 @@ _CONVERSIONS = {"bool": "eq(1)", "int": 'astype("Int64")'}
 def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
     """Warns about columns that would change the predictions if passed as their declared type."""
     file, columns = package.path / FILES["python"], package.manifest.columns
-    metadata, schema = read_about(file), output_types(package.plan)
+    metadata, schema = read_metadata(file), output_types(package.plan)
     dtypes = [infer(column.expr, schema) for column in columns]
     indexes = [index for index, dtype in enumerate(dtypes) if dtype in _CONVERSIONS]
     # An estimator gets the types that it was fitted on.
@@ -40,13 +40,13 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
     sensitive: list[int] = []
     with TemporaryDirectory() as folder, suppress(CodeFailed, ProcessEnded):
         copy = Path(folder, file.name)
-        copy.write_bytes(with_about(file.read_bytes(), columns=kinds))
+        copy.write_bytes(with_metadata(file.read_bytes(), columns=kinds))
         with closing(OwnCodeRuntime(copy, package.manifest.answer)) as runtime:
             sensitive.extend(_sensitive_columns(runtime, rows, indexes))
     for dtype, conversion in _CONVERSIONS.items():
         if names := [columns[index].name for index in sensitive if dtypes[index] == dtype]:
             yield (
-                f"predict gets {listed(names)} as float64, and would predict differently for "
+                f"predict gets {join_names(names)} as float64, and would predict differently for "
                 f"{dtype}. Convert each to the type that the code expects, as in "
                 f'rows["{names[0]}"].{conversion}, or with astype(float) to keep this behavior.'
             )
@@ -54,7 +54,7 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
 
 def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -> Iterator[int]:
     """Tries one column at a time, so that an error for one hides nothing about the others."""
-    deadline = time.monotonic() + _SECONDS
+    deadline = time.monotonic() + _TIMEOUT_S
     for index in indexes:
         sample = _sample(rows, index)
         if not len(sample) or time.monotonic() > deadline:
@@ -72,5 +72,5 @@ def _sample(rows: Matrix, index: int) -> Matrix:
     """Rows that have a value in a column, including rare ones such as a flag that is seldom set."""
     values = rows[:, index].astype(np.float64)
     present = np.flatnonzero(~np.isnan(values))
-    distinct = present[np.unique(values[present], return_index=True)[1][:_VALUES]]
-    return rows[np.union1d(present[:: 1 + len(present) // _ROWS], distinct)]
+    distinct = present[np.unique(values[present], return_index=True)[1][:_MAX_DISTINCT_VALUES]]
+    return rows[np.union1d(present[:: 1 + len(present) // _SAMPLE_ROWS], distinct)]

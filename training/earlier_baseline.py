@@ -21,13 +21,13 @@ from tondo.training.package.package import BASELINE
 
 def with_earlier_baseline(package: Package, dataset: Dataset) -> Package:
     """Replaces the baselines in the folder of a new package, and loads it again."""
-    parts = [_loaded(package.path / part) for part in package.parts]
+    parts = [_load(package.path / part) for part in package.parts]
     for member in (package, *parts):
         (member.path / BASELINE).write_bytes(orjson.dumps(_baseline(member, dataset)))
-    return _loaded(package.path)
+    return _load(package.path)
 
 
-def _loaded(path: Path) -> Package:
+def _load(path: Path) -> Package:
     return load_package(path, tree_digest(path))
 
 

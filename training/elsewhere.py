@@ -17,20 +17,20 @@ IMPORTED, UNTIL = "imported", "learned_until"
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def latest_row(parameters: Mapping[str, Any], otherwise: datetime) -> datetime | None:
+def training_cutoff(parameters: Mapping[str, Any], otherwise: datetime) -> datetime | None:
     """Returns a model's training cutoff (default: ``otherwise``), or None if not imported."""
     if IMPORTED not in parameters:
         return None
     return datetime.fromisoformat(parameters[UNTIL]) if UNTIL in parameters else otherwise
 
 
-def latest_row_of(version: ModelVersion) -> datetime | None:
+def version_training_cutoff(version: ModelVersion) -> datetime | None:
     """Returns an imported version's training cutoff, which defaults to its import time."""
     imported = _EPOCH + timedelta(microseconds=version.created_at)
-    return latest_row(version.lineage.parameters, imported)
+    return training_cutoff(version.lineage.parameters, imported)
 
 
-def may_know(latest: datetime | None, dataset: Dataset, time: str) -> bool:
+def may_have_seen_test_rows(latest: datetime | None, dataset: Dataset, time: str) -> bool:
     """Returns whether any test row may be at or before the training cutoff ``latest``."""
     if latest is None:
         return False
@@ -39,7 +39,7 @@ def may_know(latest: datetime | None, dataset: Dataset, time: str) -> bool:
     return bool(first is None or first <= latest)
 
 
-def why_tested_on_learned(parameters: Mapping[str, Any], dataset: Dataset, time: str) -> str:
+def describe_test_overlap(parameters: Mapping[str, Any], dataset: Dataset, time: str) -> str:
     """Describes how the test rows overlap an imported model's training period; "" if they don't."""
     rows = dataset.test.table
     if IMPORTED not in parameters or UNTIL not in parameters or time not in rows.column_names:

@@ -19,7 +19,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.scores import CalibrationBin
 
 _CURVE_POINTS = 200
-_SMALLEST_SEGMENT = 50
+_MIN_SEGMENT_ROWS = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ def segment_rows(table: pa.Table, column: str) -> list[tuple[str, np.ndarray[Any
     values = table.column(column).to_pylist()
     keys = np.array(["null" if v is None else str(v) for v in values])
     groups = [(str(key), np.flatnonzero(keys == key)) for key in np.unique(keys)]
-    return [(key, rows) for key, rows in groups if len(rows) >= _SMALLEST_SEGMENT]
+    return [(key, rows) for key, rows in groups if len(rows) >= _MIN_SEGMENT_ROWS]
 
 
 def _curves(name: str, label: Floats, score: Floats) -> Curves:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class OutputKind:
     """The training objective and the metrics for one output type.
 
     ``objective`` is XGBoost's name for it. ``metrics`` are the supported metrics, the default
@@ -20,14 +20,14 @@ class Kind:
     loss: str = ""
 
 
-KINDS: Mapping[str, Kind] = {
-    "probability": Kind("binary:logistic", ("auc", "logloss"), "logloss"),
-    "classes": Kind("multi:softprob", ("logloss", "accuracy", "f1", "auc"), "logloss"),
-    "value": Kind("reg:squarederror", ("rmse", "mae")),
-    "values": Kind("reg:squarederror", ("rmse", "mae")),
-    "quantiles": Kind("reg:quantileerror", ("pinball",)),
-    "ranking": Kind("rank:ndcg", ("ndcg",)),
-    "retrieval": Kind("retrieval", ("recall_10", "recall_100", "mrr"), "mrr"),
+KINDS: Mapping[str, OutputKind] = {
+    "probability": OutputKind("binary:logistic", ("auc", "logloss"), "logloss"),
+    "classes": OutputKind("multi:softprob", ("logloss", "accuracy", "f1", "auc"), "logloss"),
+    "value": OutputKind("reg:squarederror", ("rmse", "mae")),
+    "values": OutputKind("reg:squarederror", ("rmse", "mae")),
+    "quantiles": OutputKind("reg:quantileerror", ("pinball",)),
+    "ranking": OutputKind("rank:ndcg", ("ndcg",)),
+    "retrieval": OutputKind("retrieval", ("recall_10", "recall_100", "mrr"), "mrr"),
 }
 _BY_OBJECTIVE = {
     "binary": "probability",

@@ -17,8 +17,8 @@ from tondo.features.offline.training_set import load_training_set
 from tondo.training.learned_rows import identities, identity_columns
 from tondo.training.spine import LABEL
 
-_FEWEST_ROWS = 30
-_ROUNDING, _RESTATED = 1e-6, 0.1
+_MIN_ROWS = 30
+_ROUNDING, _CORRECTION_TOLERANCE = 1e-6, 0.1
 """Relative tolerances for rounding errors and for routine corrections to a label."""
 
 
@@ -43,7 +43,7 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
         if shared and not _differs(*shared, _ROUNDING).any():
             return ""
         return f"the label has changed from {old.definition} to {new.definition}"
-    if shared and (changed := _differs(*shared, _RESTATED)).mean() > 0.5:
+    if shared and (changed := _differs(*shared, _CORRECTION_TOLERANCE)).mean() > 0.5:
         rows = f"{changed.sum():,} of the {len(changed):,} rows that both versions have"
         return f"the label has changed: it has a different value in {rows}"
     return ""
@@ -69,7 +69,7 @@ def _shared_labels(
     pairs = _unique_rows(before, columns, "old").join(
         _unique_rows(after, columns, "new"), "id", join_type="inner"
     )
-    if pairs.num_rows < _FEWEST_ROWS:
+    if pairs.num_rows < _MIN_ROWS:
         return None
     return (
         before.column(LABEL).take(pairs["old_min"]).combine_chunks(),

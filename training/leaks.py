@@ -6,20 +6,20 @@ import numpy as np
 
 from tondo.training.package.arrays import Floats, Matrix
 
-TOO_GOOD = 0.95
+LEAK_THRESHOLD = 0.95
 """The fraction of explained variance above which a single column is suspicious."""
-_GROWS = 0.3
+_ID_LEAK_THRESHOLD = 0.3
 _BINS = 32
 _ROWS_IN_BIN = 20
 
 
-def leak(
+def describe_leak(
     name: str,
     values: Matrix | Floats,
     outcome: Floats,
     *,
     is_id: bool = False,
-    limit: float = TOO_GOOD,
+    limit: float = LEAK_THRESHOLD,
 ) -> str:
     """Describes why a column may leak the label, or returns "" if it does not appear to.
 
@@ -28,18 +28,18 @@ def leak(
     explained variance above which the column is suspicious.
     """
     missing = np.isnan(values)
-    by_missing = explained(missing.astype(np.float64), outcome) if missing.any() else 0.0
+    by_missing = explained_variance(missing.astype(np.float64), outcome) if missing.any() else 0.0
     if by_missing > limit:
         return f"whether {name} is filled in explains {by_missing:.0%} of the outcome"
-    by_value = explained(values, outcome)
+    by_value = explained_variance(values, outcome)
     if by_value > limit:
         return f"{name} alone explains {by_value:.0%} of the outcome"
-    if is_id and by_value > _GROWS:
+    if is_id and by_value > _ID_LEAK_THRESHOLD:
         return f"{name} differs in every row, but explains {by_value:.0%} of the outcome"
     return ""
 
 
-def explained(values: Matrix | Floats, outcome: Floats) -> float:
+def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
     """Returns the fraction of the outcome's variance that the binned values explain."""
     bins = max(2, min(_BINS, len(values) // _ROWS_IN_BIN))
     present = values[~np.isnan(values)]

@@ -33,7 +33,7 @@ def with_fixed_split(model: CanvasModel, lake: Lake) -> CanvasModel:
     return replace(model, split=model.split.at(micros + 1))
 
 
-def check_left_out(model: CanvasModel, plan: ServicePlan) -> None:
+def check_excluded_columns(model: CanvasModel, plan: ServicePlan) -> None:
     """Raises BadInput if ``without`` names an unknown column."""
     columns = set(output_types(plan) if model.columns is None else model.columns)
     for name in sorted(model.left_out - columns):
@@ -70,7 +70,7 @@ def rows_of_split(model: CanvasModel, rows: pa.Table) -> pa.Table:
     return pa.concat_tables(split_rows(model, rows).values())
 
 
-def overlap(model: CanvasModel, dataset: Dataset) -> str:
+def overlap_warning(model: CanvasModel, dataset: Dataset) -> str:
     """Returns a warning if time splits overlap, as after a custom ``prepare`` step; else ""."""
     time, parts = model.spine.time, dataset.splits()
     if model.split.columns or any(time not in part.table.column_names for part in parts.values()):

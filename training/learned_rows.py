@@ -23,7 +23,7 @@ from tondo.features.offline.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
-from tondo.training.elsewhere import latest_row_of
+from tondo.training.elsewhere import version_training_cutoff
 from tondo.training.gallery import ModelVersion
 from tondo.training.results import ModelInputs
 from tondo.training.spine import LABEL
@@ -35,7 +35,7 @@ _TIME = pa.timestamp("us", tz="UTC")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class LearnedRows:
+class SeenRows:
     """The available information about the rows that a version was trained on.
 
     The rows are earlier than ``until`` (UTC µs), and in the train and validate splits of
@@ -62,20 +62,20 @@ class LearnedRows:
         return np.ones(rows.num_rows, np.bool_), False
 
 
-def learned_rows(version: ModelVersion, training_sets: Path) -> LearnedRows:
+def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
     """Determines a version's training rows from its lineage and stored training set."""
-    if (latest := latest_row_of(version)) is not None:
-        return LearnedRows(micros(latest) + 1, is_imported=True)
+    if (latest := version_training_cutoff(version)) is not None:
+        return SeenRows(micros(latest) + 1, is_imported=True)
     until = version.inputs.get(LEARNED_UNTIL, version.lineage.parameters.get("validate_until"))
     if not version.lineage.training_set:
-        return LearnedRows(until)
+        return SeenRows(until)
     try:
-        return LearnedRows(until, load_training_set(training_sets / version.lineage.training_set))
+        return SeenRows(until, load_training_set(training_sets / version.lineage.training_set))
     except (NotFound, DamagedData):
-        return LearnedRows(until)
+        return SeenRows(until)
 
 
-def moved_end(model: CanvasModel, dataset: Dataset) -> ModelInputs:
+def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """Records when a model's training rows end, if that is later than its split says."""
     declared, time = model.split.ends().get("validate_until"), model.spine.time
     tables = [part.table for part in (dataset.train, dataset.validate)]

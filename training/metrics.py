@@ -13,7 +13,7 @@ from tondo.training import scores
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 
-RISING = frozenset(
+HIGHER_IS_BETTER = frozenset(
     {"auc", "accuracy", "f1", "mrr", "ndcg", "precision", "recall", "recall_10", "recall_100"}
 )
 """Metrics for which higher is better. For all others, lower is better."""
@@ -47,30 +47,30 @@ class Outcomes:
 Measure = Callable[[Outcomes, Answer], float | None]
 
 
-def _plain(formula: Callable[[Floats, Floats], float | None]) -> Measure:
+def _as_measure(formula: Callable[[Floats, Floats], float | None]) -> Measure:
     return lambda rows, answer: formula(rows.label, rows.score)
 
 
-_NUMBERS: dict[str, Measure] = {
-    "rmse": _plain(scores.root_mean_square),
-    "mae": _plain(scores.mean_absolute),
+_REGRESSION_METRICS: dict[str, Measure] = {
+    "rmse": _as_measure(scores.root_mean_square),
+    "mae": _as_measure(scores.mean_absolute),
 }
 MEASURES: Mapping[str, Mapping[str, Measure]] = {
     "probability": {
-        "auc": _plain(scores.auc),
-        "logloss": _plain(scores.log_loss),
-        "brier": _plain(scores.brier),
+        "auc": _as_measure(scores.auc),
+        "logloss": _as_measure(scores.log_loss),
+        "brier": _as_measure(scores.brier),
         "calibration_error": lambda rows, answer: scores.calibration_error(
             scores.calibration(rows.label, rows.score)
         ),
     },
-    "value": _NUMBERS,
-    "values": _NUMBERS,
+    "value": _REGRESSION_METRICS,
+    "values": _REGRESSION_METRICS,
     "classes": {
-        "logloss": _plain(scores.log_loss_of_classes),
-        "accuracy": _plain(scores.accuracy),
-        "f1": _plain(scores.macro_f1),
-        "auc": _plain(scores.macro_auc),
+        "logloss": _as_measure(scores.multiclass_log_loss),
+        "accuracy": _as_measure(scores.accuracy),
+        "f1": _as_measure(scores.macro_f1),
+        "auc": _as_measure(scores.macro_auc),
     },
     "quantiles": {
         "pinball": lambda rows, answer: scores.pinball(rows.label, rows.parts, levels(answer)),
@@ -108,10 +108,10 @@ def measure_parts(rows: Outcomes, answer: Answer) -> Iterator[tuple[str, str, fl
             covered = float(np.mean(rows.label <= rows.parts[:, index]))
             yield "coverage", f"quantile={name}", covered
         else:
-            for metric in _NUMBERS:
+            for metric in _REGRESSION_METRICS:
                 label = rows.label.reshape(len(rows.label), -1)[:, index]
                 part = Outcomes(label, rows.parts[:, index])
-                yield metric, f"target={name}", _NUMBERS[metric](part, answer)
+                yield metric, f"target={name}", _REGRESSION_METRICS[metric](part, answer)
 
 
 def levels(answer: Answer) -> Floats:

@@ -10,32 +10,35 @@ import numpy as np
 from tondo.training.dataset import Dataset
 from tondo.training.package import Runtime
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.own_code.failing_columns import failing_indexes
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 
 
-def missing_answer_remarks(
+def non_finite_prediction_remarks(
     dataset: Dataset, runtime: Runtime, *, tries_gaps: bool = True
 ) -> Iterator[str]:
     """Warns about non-finite predictions, or about missing inputs that would cause them."""
     counts = [
         f"{count:,} of the {len(split.matrix):,} {name} rows"
         for name, split in dataset.splits().items()
-        if (count := len(_unanswered(runtime.predict(split.matrix))))
+        if (count := len(_non_finite_rows(runtime.predict(split.matrix))))
     ]
     if counts:
-        yield f"It predicts NaN or infinity for {listed(counts)}. Such requests get no prediction."
+        yield (
+            f"It predicts NaN or infinity for {join_names(counts)}. Such requests get "
+            "no prediction."
+        )
     if counts or not tries_gaps:
         return
     gaps = np.repeat(dataset.test.matrix[:1], len(dataset.columns), axis=0)
     np.fill_diagonal(gaps, None)
     with suppress(CodeFailed, ProcessEnded):  # see failing_gap_remarks
-        columns = [dataset.columns[row] for row in _unanswered(runtime.predict(gaps))]
+        columns = [dataset.columns[row] for row in _non_finite_rows(runtime.predict(gaps))]
         # A column that ends with fill_null is never missing.
         if names := [c.name for c in columns if getattr(c.expr, "op", "") != "fill_null"]:
             yield (
-                f"It predicts NaN or infinity if a value is missing in {listed(names)}. Such "
+                f"It predicts NaN or infinity if a value is missing in {join_names(names)}. Such "
                 "requests get no prediction."
             )
 
@@ -49,10 +52,11 @@ def failing_gap_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
     with suppress(ProcessEnded):
         if names := [columns[i].name for i in failing_indexes(runtime, gaps, dataset.test.matrix)]:
             yield (
-                f"It fails if a value is missing in {listed(names)}, and so does a batch with such "
+                f"It fails if a value is missing in {join_names(names)}, and so does a "
+                "batch with such "
                 "a row. If that can happen, use fill_null in columns= in model.py."
             )
 
 
-def _unanswered(scores: Floats) -> Ints:
+def _non_finite_rows(scores: Floats) -> Ints:
     return np.flatnonzero(~np.isfinite(scores).reshape(len(scores), -1).all(axis=1))

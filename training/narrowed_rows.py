@@ -13,7 +13,7 @@ from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.training_set import load_training_set
 from tondo.training.learned_rows import identities, identity_columns
 
-_NOTABLE = 0.005
+_MIN_MISSING_FRACTION = 0.005
 """A smaller fraction of missing rows is attributed to corrections and deletions."""
 
 
@@ -26,12 +26,12 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
         return
     columns, time = identity_columns(before, after), sets[0].time_column
     if time in columns:
-        before, after = _within(before, after, time), _within(after, before, time)
+        before, after = _clip_to_period(before, after, time), _clip_to_period(after, before, time)
     missing = before.num_rows - after.num_rows
     if columns:  # new rows may hide the drop in the row count
         is_kept = pc.is_in(identities(before, columns), identities(after, columns))
         missing = max(missing, before.num_rows - (pc.sum(is_kept).as_py() or 0))
-    if missing > _NOTABLE * before.num_rows:
+    if missing > _MIN_MISSING_FRACTION * before.num_rows:
         yield (
             f"It lacks {missing:,} of the {before.num_rows:,} rows that the champion had from the "
             "same period. If where= excludes them, its score and the gates say nothing about such "
@@ -39,6 +39,6 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
         )
 
 
-def _within(rows: pa.Table, others: pa.Table, time: str) -> pa.Table:
+def _clip_to_period(rows: pa.Table, others: pa.Table, time: str) -> pa.Table:
     ends = pc.min_max(others[time])
     return rows.filter((pc.field(time) >= ends["min"]) & (pc.field(time) <= ends["max"]))

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Matrix
-from tondo.training.package.output_matching import levels_remark, position_of_parts_remark
-from tondo.training.package.own_code.archive import read_about
+from tondo.training.package.output_matching import levels_remark, unnamed_outputs_remark
+from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.own_code.runtime import OwnCodeRuntime
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.runtimes.port import OrderedRuntime
@@ -19,7 +19,7 @@ def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator
     if not isinstance(runtime, OrderedRuntime):
         return
     scores = runtime.unordered.predict(rows)
-    if count := int((answer.in_order(scores) < scores).any(axis=1).sum()):
+    if count := int((answer.sort_quantiles(scores) < scores).any(axis=1).sum()):
         yield (
             f"Its quantiles cross or are out of order in {count:,} of the {len(rows):,} test "
             "rows. Tondo sorts them, so that a higher level never has a lower number."
@@ -31,8 +31,8 @@ def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[str]:
     runtime = runtime.unordered if isinstance(runtime, OrderedRuntime) else runtime
     if not isinstance(runtime, OwnCodeRuntime):
         return
-    if read_about(package.path / FILES["python"])["class"] == "estimator:Estimator":
+    if read_metadata(package.path / FILES["python"])["class"] == "estimator:Estimator":
         return  # it was fitted on the family's labels
     names, answer = runtime.result_names(), package.manifest.answer
-    if remark := levels_remark(names, answer) or position_of_parts_remark(names, answer):
+    if remark := levels_remark(names, answer) or unnamed_outputs_remark(names, answer):
         yield remark

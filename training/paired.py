@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from tondo.features.offline.buckets import bucket_of
 from tondo.training.canvas import CanvasModel
-from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 
@@ -35,7 +35,7 @@ class Predictions:
         return MEASURES[self.answer.kind][name](outcomes, self.answer)
 
 
-def groups_of(model: CanvasModel, rows: pa.Table) -> Ints:
+def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     """Assigns each row to a jackknife group, by query, entity or time span."""
     columns = (model.spine.group,) if model.spine.group else model.split.columns
     if columns and set(columns) <= set(rows.column_names):
@@ -49,7 +49,7 @@ def groups_of(model: CanvasModel, rows: pa.Table) -> Ints:
 
 def advantage(metric: str, ours: float, theirs: float) -> float:
     """Returns how much better ``ours`` is than ``theirs``; negative if it is worse."""
-    return ours - theirs if metric in RISING else theirs - ours
+    return ours - theirs if metric in HIGHER_IS_BETTER else theirs - ours
 
 
 def chance_margin(

@@ -9,13 +9,13 @@ from typing import Any
 import numpy as np
 
 from tondo.training.evaluation import Curves
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.tuning.space import Range, Space
 from tondo.training.tuning.trial import Trial
 
 _INK, _GRID = "#1f2933", "#d9dee5"
-_COLOURS = ("#b4431f", "#52708f", "#8a8d3f", "#7a5c94")
-_ACROSS = 3
+_COLORS = ("#b4431f", "#52708f", "#8a8d3f", "#7a5c94")
+_PLOTS_PER_ROW = 3
 """The number of plots per row in a search figure."""
 
 
@@ -26,7 +26,7 @@ def plot_evaluation(path: Path, title: str, models: Sequence[tuple[Curves, float
     for axes in (left, right):
         _style(axes)
     for index, (curves, auc) in enumerate(models):
-        style = {"color": _COLOURS[index % len(_COLOURS)], "linewidth": 2}
+        style = {"color": _COLORS[index % len(_COLORS)], "linewidth": 2}
         name = f"{curves.name}  (AUC {'undefined' if auc is None else f'{auc:.3f}'})"
         left.plot(curves.false_positive, curves.true_positive, label=name, **style)
         points = [(each.promised, each.observed) for each in curves.calibration]
@@ -76,9 +76,9 @@ def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) 
     Raises ModuleNotFoundError if the plot library is not installed.
     """
     scored = [trial for trial in trials if trial.value is not None and not trial.fold]
-    rows = -(-(1 + len(space)) // _ACROSS)
+    rows = -(-(1 + len(space)) // _PLOTS_PER_ROW)
     figure = _figure(f"{metric} on the validation period", 3.4 * rows + 0.4)
-    panels = figure.subplots(rows, _ACROSS, squeeze=False).flat
+    panels = figure.subplots(rows, _PLOTS_PER_ROW, squeeze=False).flat
     _draw_history(next(panels), scored, metric)
     for name, option in space.items():
         axes = next(panels)
@@ -96,9 +96,9 @@ def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) 
 
 def _draw_history(axes: Any, trials: list[Trial], metric: str) -> None:
     _draw_trials(axes, trials, [trial.number for trial in trials], "trial")
-    best = np.maximum if metric in RISING else np.minimum
+    best = np.maximum if metric in HIGHER_IS_BETTER else np.minimum
     values = best.accumulate([trial.value or 0.0 for trial in trials])
-    axes.step([trial.number for trial in trials], values, where="post", color=_COLOURS[0])
+    axes.step([trial.number for trial in trials], values, where="post", color=_COLORS[0])
 
 
 def _draw_trials(axes: Any, trials: list[Trial], values: list[Any], label: str) -> None:
@@ -106,5 +106,5 @@ def _draw_trials(axes: Any, trials: list[Trial], values: list[Any], label: str) 
     _style(axes)
     is_number = all(isinstance(value, int | float) for value in values)
     x = values if is_number else [str(value) for value in values]
-    axes.scatter(x, [trial.value for trial in trials], color=_COLOURS[1], s=22)
+    axes.scatter(x, [trial.value for trial in trials], color=_COLORS[1], s=22)
     axes.set_xlabel(label, color=_INK)

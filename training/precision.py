@@ -11,10 +11,10 @@ import pyarrow.compute as pc
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import MatrixColumn, computed, narrowed, output_types
+from tondo.training.package.columns import MatrixColumn, compute_column, narrowed, output_types
 
-_ENOUGH_ROWS = 20_000
-_MOST_ERROR = 0.02
+_SAMPLE_ROWS = 20_000
+_MAX_RELATIVE_ERROR = 0.02
 """Rounding errors below this fraction of a column's spread hardly matter to a model."""
 
 
@@ -25,12 +25,12 @@ def lost_precision(
     if column.categories is not None or column.tokenizer:
         return ""
     for rows in splits:
-        values = computed(column.expr, output_types(plan), rows.select(column.expr.names()))
+        values = compute_column(column.expr, output_types(plan), rows.select(column.expr.names()))
         values = (values if column.length is None else values.flatten()).drop_null()
         if not pa.types.is_integer(values.type) and not pa.types.is_floating(values.type):
             return ""
         values = values.filter(pc.is_finite(values))
-        exact = np.asarray(values)[:: max(1, len(values) // _ENOUGH_ROWS)]
+        exact = np.asarray(values)[:: max(1, len(values) // _SAMPLE_ROWS)]
         distinct = np.unique(exact)
         remaining = len(np.unique(narrowed(distinct.astype(np.float64))))
         if remaining == len(distinct):
@@ -63,4 +63,4 @@ def lost_label_precision(labels: Floats) -> str:
 
 def _is_too_coarse(low: float, high: float) -> bool:
     error = min(abs(low), abs(high)) * float(np.finfo(np.float32).eps) / 2
-    return error > _MOST_ERROR * (high - low)
+    return error > _MAX_RELATIVE_ERROR * (high - low)

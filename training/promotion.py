@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tondo.features.values.number_text import score_text
 from tondo.training.canvas import Gates
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 
 Numbers = Mapping[str, float | None]
 Margin = Callable[[str], float]
@@ -76,7 +76,7 @@ def decide(
         )
     if not math.isfinite(value):
         return Hold(f"its {primary} is {value}: some of its predictions are not numbers")
-    if problem := next(_missed_bounds(candidate, value, gates, primary), ""):
+    if problem := next(_failed_gates(candidate, value, gates, primary), ""):
         return Hold(problem)
     benchmark = champion.get(primary) if champion else None
     if benchmark is not None and not math.isfinite(benchmark):
@@ -89,12 +89,14 @@ def decide(
         )
     candidate = compared or candidate
     value = candidate.get(primary) or 0.0
-    loss = benchmark - value if primary in RISING else value - benchmark
+    loss = benchmark - value if primary in HIGHER_IS_BETTER else value - benchmark
     worse = (
         f"{primary} {score_text(value)} is worse than the champion's {score_text(benchmark)} "
         f"on {rows}"
     )
-    is_worse = _worse(value, benchmark - gates.max_loss * (1 if primary in RISING else -1), primary)
+    is_worse = _is_worse(
+        value, benchmark - gates.max_loss * (1 if primary in HIGHER_IS_BETTER else -1), primary
+    )
     chance = margin(primary) if is_worse else 0.0
     if is_worse and not loss <= gates.max_loss + chance:
         by_chance = f", plus {score_text(chance)} for chance" if chance else ""
@@ -107,9 +109,9 @@ def decide(
     return Promote(f"{why}; the difference may be chance" if chance else why)
 
 
-def _missed_bounds(candidate: Numbers, value: float, gates: Gates, primary: str) -> Iterator[str]:
+def _failed_gates(candidate: Numbers, value: float, gates: Gates, primary: str) -> Iterator[str]:
     """Yields a message for each absolute gate that the candidate fails."""
-    if gates.min_primary is not None and _worse(value, gates.min_primary, primary):
+    if gates.min_primary is not None and _is_worse(value, gates.min_primary, primary):
         yield f"{primary} {score_text(value)} misses the gate of {score_text(gates.min_primary)}"
     bound, error = gates.max_calibration_error, candidate.get("calibration_error")
     if bound is not None and (error is None or not error <= bound):
@@ -138,6 +140,6 @@ def _worse_log_loss(
     )
 
 
-def _worse(value: float, bound: float, primary: str) -> bool:
+def _is_worse(value: float, bound: float, primary: str) -> bool:
     """Returns whether a value is worse than a bound. NaN is always worse."""
-    return not (value >= bound if primary in RISING else value <= bound)
+    return not (value >= bound if primary in HIGHER_IS_BETTER else value <= bound)

@@ -15,13 +15,13 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import input_names
 from tondo.training.package.towers import plan_of
-from tondo.training.scores import places
+from tondo.training.scores import item_ranks
 
-_MOST_PAIRS = 3_000_000_000
+_MAX_PAIRS = 3_000_000_000
 """The maximum number of query-item pairs to score. Above it, rows are sampled evenly."""
 
 
-def items_of(dataset: Dataset) -> pa.Table | None:
+def retrieval_items(dataset: Dataset) -> pa.Table | None:
     """Returns one row per item, or None unless the dataset is for retrieval.
 
     Uses each item's last row before the test period, as if all item vectors were written then. New
@@ -38,29 +38,29 @@ def items_of(dataset: Dataset) -> pa.Table | None:
     return pa.concat_tables([part.table for part in parts]).take(pa.array(order[first]))
 
 
-def judged(package: Package, items: pa.Table | None) -> Runtime:
+def evaluation_runtime(package: Package, items: pa.Table | None) -> Runtime:
     """Returns the runtime that produces the scores for evaluating a package.
 
     With ``items``, a score is the zero-based rank of the row's item, or NaN if it was not sampled.
     """
     runtime: Any = package.shared_runtime()
-    return runtime if items is None else _Places(runtime, package.prepare_table(items))
+    return runtime if items is None else _ItemRankRuntime(runtime, package.prepare_table(items))
 
 
-class _Places(Runtime):
+class _ItemRankRuntime(Runtime):
     def __init__(self, runtime: Any, items: Matrix) -> None:
         self._runtime = runtime
         _, self._items = runtime.vectors(items)
 
     def predict(self, matrix: Matrix) -> Floats:
-        step = 1 + len(matrix) * len(self._items) // _MOST_PAIRS
+        step = 1 + len(matrix) * len(self._items) // _MAX_PAIRS
         scores = np.full(len(matrix), np.nan)
         query, item = self._runtime.vectors(matrix[::step])
-        scores[::step] = places(query, item, self._items)
+        scores[::step] = item_ranks(query, item, self._items)
         return scores
 
 
-def item_places(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]:
+def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]:
     """Returns the matrix indexes of the item columns; empty unless it is a two-tower model.
 
     Raises BadInput if a name among its ``items`` is unknown, a side has no columns, or both sides

@@ -26,19 +26,25 @@ from tondo.training.comparison import (
     compare_with_champion,
     decline_remark,
     evaluate_baseline,
-    frame_of,
+    frame_for_service,
 )
 from tondo.training.constant import check_against_constant
 from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.declared_types import declared_type_remarks
-from tondo.training.elsewhere import IMPORTED, UNTIL, latest_row, may_know, why_tested_on_learned
+from tondo.training.elsewhere import (
+    IMPORTED,
+    UNTIL,
+    describe_test_overlap,
+    may_have_seen_test_rows,
+    training_cutoff,
+)
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import measured, page_numbers, write_numbers, write_page
 from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
-from tondo.training.learnable_rows import overlap
-from tondo.training.learned_rows import LearnedRows, moved_end
-from tondo.training.missing_answers import failing_gap_remarks, missing_answer_remarks
+from tondo.training.learnable_rows import overlap_warning
+from tondo.training.learned_rows import SeenRows, training_cutoff_override
+from tondo.training.missing_answers import failing_gap_remarks, non_finite_prediction_remarks
 from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
 from tondo.training.package import Package, Runtime, validate_in_child
 from tondo.training.package.arrays import Floats
@@ -49,8 +55,8 @@ from tondo.training.progress import Progress, Report, silent
 from tondo.training.promotion import Decision, Hold, Promote, decide
 from tondo.training.provenance import CodeState, environment
 from tondo.training.results import ModelInputs
-from tondo.training.retrieval import items_of, judged
-from tondo.training.stepping import Caching, Elsewhere, StepDone, Stepper
+from tondo.training.retrieval import evaluation_runtime, retrieval_items
+from tondo.training.stepping import Caching, RemoteStepRunner, StepDone, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.target_remarks import shifted_level_remarks, weak_target_remarks
 from tondo.training.tensor_layout import layout_remarks
@@ -74,7 +80,7 @@ class RunPorts:
     report: Report = silent
     baseline_trainer: Trainer | None = None
     commit: Callable[[], None] = lambda: None
-    elsewhere: Elsewhere | None = None
+    elsewhere: RemoteStepRunner | None = None
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -96,7 +102,7 @@ class RunInputs:
     parents: tuple[int, ...] = ()
     caching: Caching | None = None
     join: Join | None = None
-    champion_learned: LearnedRows | None = None
+    champion_learned: SeenRows | None = None
     """The rows that the champion was trained on, which the comparison excludes."""
     most_lost: float = math.inf
     """The maximum relative regression from the champion, regardless of the model's gates."""
@@ -141,7 +147,9 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     The package is validated in a child process and stored before the version is registered.
     """
     context = _context(model, inputs, ports)
-    frames = {name: frame_of(name, inputs.frames, inputs.plans) for name in model.baselines}
+    frames = {
+        name: frame_for_service(name, inputs.frames, inputs.plans) for name in model.baselines
+    }
     stepper = Stepper(context, inputs.caching, ports.elsewhere)
     stepper.run_until("assemble")
     package: Package = stepper.outputs["assemble"].value
@@ -162,9 +170,11 @@ def _evaluate_and_register(
     context, model = stepper.context, stepper.context.model
     stepper.run_until("evaluate")
     dataset, fitted, package, evaluation = (stepper.outputs[name].value for name in STEPS)
-    import_warning = _foreign(model, dataset)
-    stepper.remarks.extend(_own_training_remarks(model, inputs))
-    stepper.remarks.extend(filter(None, (overlap(model, dataset), import_warning, fitted.remark)))
+    import_warning = _import_leakage_warning(model, dataset)
+    stepper.remarks.extend(_custom_train_remarks(model, inputs))
+    stepper.remarks.extend(
+        filter(None, (overlap_warning(model, dataset), import_warning, fitted.remark))
+    )
     baseline_context = replace(context, trainer=ports.baseline_trainer or ports.trainer)
     baselines = {
         name: stepper.once(
@@ -174,7 +184,9 @@ def _evaluate_and_register(
         )
         for name, frame in frames.items()
     }
-    comparison, decision, remarks = _gated(model, inputs, dataset, fitted, package, evaluation)
+    comparison, decision, remarks = _apply_gates(
+        model, inputs, dataset, fitted, package, evaluation
+    )
     stepper.remarks.extend(remarks)
     measurements: PageMeasurements = stepper.once(
         "page",
@@ -231,7 +243,7 @@ def _evaluate_and_register(
     return result
 
 
-def _gated(
+def _apply_gates(
     model: CanvasModel,
     inputs: RunInputs,
     dataset: Dataset,
@@ -241,7 +253,7 @@ def _gated(
 ) -> tuple[Comparison, Decision, list[str]]:
     """Applies the gates, and returns the champion comparison, the decision and any warnings."""
     prepared = dataset.read_by(package)
-    runtime = judged(package, items_of(dataset))
+    runtime = evaluation_runtime(package, retrieval_items(dataset))
     scores = runtime.predict(prepared.test.matrix)
     dataset.answer.check(scores)  # a custom evaluate step may have skipped this check
 
@@ -252,7 +264,7 @@ def _gated(
     comparison = Comparison()
     if inputs.champion and inputs.label_change:
         comparison = Comparison(problem=f"{inputs.label_change}, so the two are not comparable")
-    elif inputs.champion and (import_warning := _foreign(model, dataset)):
+    elif inputs.champion and (import_warning := _import_leakage_warning(model, dataset)):
         comparison = Comparison(problem=import_warning)
     elif inputs.champion:
         champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
@@ -262,7 +274,8 @@ def _gated(
         evaluation.numbers(),
         gates=model.gates,
         primary=model.metric,
-        unfit=_blind(dataset) or why_tested_on_learned(model.parameters, dataset, model.spine.time),
+        unfit=_missing_features_problem(dataset)
+        or describe_test_overlap(model.parameters, dataset, model.spine.time),
         most_lost=inputs.most_lost,
     )
     decision = gate(
@@ -277,7 +290,7 @@ def _gated(
             comparison.flattered, rows="rows that the champion may have been trained on"
         )
         decision = fallback if isinstance(fallback, Promote) else decision
-    hold_reason = constant.why_held(model.gates)
+    hold_reason = constant.hold_reason(model.gates)
     remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
     remarks += comparison.remarks
     if inputs.champion and not (package.has_own_code or inputs.champion.has_own_code):
@@ -301,17 +314,17 @@ def _gated(
         )
     elif dataset.answer.kind in ("probability", "classes") and not hold_reason:
         remarks += calibration_remarks(dataset.test.label, scores)
-    return comparison, decision, [*remarks, *_answer_remarks(model, prepared, package, runtime)]
+    return comparison, decision, [*remarks, *_prediction_remarks(model, prepared, package, runtime)]
 
 
-def _answer_remarks(
+def _prediction_remarks(
     model: CanvasModel, dataset: Dataset, package: Package, runtime: Runtime
 ) -> Iterator[str]:
     """Yields warnings about predictions that may surprise the model's author."""
     is_imported, rows = IMPORTED in model.parameters, dataset.test.matrix
     is_external = is_imported or model.train is not None
     if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
-        yield from missing_answer_remarks(dataset, runtime, tries_gaps=package.has_own_code)
+        yield from non_finite_prediction_remarks(dataset, runtime, tries_gaps=package.has_own_code)
     if is_imported and package.has_own_code:
         yield from failing_gap_remarks(dataset, runtime)
     if is_external:
@@ -322,19 +335,19 @@ def _answer_remarks(
         yield from declared_type_remarks(package, rows)
 
 
-def _foreign(model: CanvasModel, dataset: Dataset) -> str:
+def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
     """Returns a warning if an imported model may have been trained on the test rows; else ""."""
-    latest = latest_row(model.parameters, datetime.max.replace(tzinfo=UTC))
-    if not may_know(latest, dataset, model.spine.time):
+    latest = training_cutoff(model.parameters, datetime.max.replace(tzinfo=UTC))
+    if not may_have_seen_test_rows(latest, dataset, model.spine.time):
         return ""
     message = f"{model.parameters[IMPORTED]} may have been trained on the test rows"
     if UNTIL in model.parameters:
-        why = why_tested_on_learned(model.parameters, dataset, model.spine.time)
+        why = describe_test_overlap(model.parameters, dataset, model.spine.time)
         return why or f"{message}, which have no times to compare with --learned-until"
     return f"{message}; if it was not, import it with --learned-until"
 
 
-def _own_training_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
+def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
     """Warns about settings that a custom train step may ignore."""
     is_fitted_already = inputs.parents or IMPORTED in model.parameters
     if model.train is None or is_fitted_already:
@@ -346,7 +359,7 @@ def _own_training_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
     ]
 
 
-def _blind(dataset: Dataset) -> str:
+def _missing_features_problem(dataset: Dataset) -> str:
     """Returns a message if all features are missing throughout any split; else ""."""
     empty = [name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()]
     return f"all its features are missing in all rows for {', '.join(empty)}" if empty else ""
@@ -382,8 +395,8 @@ def _draft(
             "request": dict(plan.request_columns),
             "features": [column.name for column in dataset.columns],
             **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
-            **_left_out(model, dataset),
-            **moved_end(model, dataset),
+            **_unused_features(model, dataset),
+            **training_cutoff_override(model, dataset),
         },
         profile={**profile_of(package), "resident_bytes": float(resident_bytes)},
         owner=model.owner,
@@ -392,7 +405,7 @@ def _draft(
     )
 
 
-def _left_out(model: CanvasModel, dataset: Dataset) -> ModelInputs:
+def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """The features that the model cannot read; empty if it declares its columns."""
     read = {name for column in dataset.columns for name in column.expr.names()}
     expected = read | model.left_out
@@ -469,7 +482,7 @@ def _context(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunConte
     inputs.folder.mkdir(parents=True, exist_ok=True)
     return RunContext(
         model=model,
-        frame=frame_of(model.service, inputs.frames, inputs.plans),
+        frame=frame_for_service(model.service, inputs.frames, inputs.plans),
         run_id=inputs.run_id,
         folder=inputs.folder,
         trainer=ports.trainer,

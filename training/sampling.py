@@ -13,13 +13,13 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import split_rows
 from tondo.training.package.arrays import Ints
 
-LEAST_ROWS = 100
+MIN_SAMPLE_ROWS = 100
 """The minimum sample size per split, so that its metrics can be measured."""
 _SAMPLE = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*(%?)")
 _HASHES = 2**31 - 1
 
 
-def sample_share(text: str, rows: int) -> float:
+def sample_fraction(text: str, rows: int) -> float:
     """Parses a sample size such as ``1%`` or ``5000`` into a fraction. Raises BadInput."""
     match = _SAMPLE.fullmatch(text.strip())
     size, is_percent = (float(match[1]), bool(match[2])) if match else (0.0, False)
@@ -31,20 +31,20 @@ def sample_share(text: str, rows: int) -> float:
     return min(fraction, 1.0)
 
 
-def sampled(model: CanvasModel, rows: pa.Table, sample: str) -> pa.Table:
+def sample_spine(model: CanvasModel, rows: pa.Table, sample: str) -> pa.Table:
     """Deterministically samples the same fraction of each split.
 
     Rows keep their order in time. If the split keeps entities whole, so does the sample, and rows
     that are ranked together stay together.
     """
-    fraction = sample_share(sample, rows.num_rows)
+    fraction = sample_fraction(sample, rows.num_rows)
     return pa.concat_tables(
-        _chosen(model, part, fraction) for part in split_rows(model, rows).values()
+        _sample_split(model, part, fraction) for part in split_rows(model, rows).values()
     )
 
 
-def _chosen(model: CanvasModel, part: pa.Table, fraction: float) -> pa.Table:
-    rows = max(round(part.num_rows * fraction), LEAST_ROWS)
+def _sample_split(model: CanvasModel, part: pa.Table, fraction: float) -> pa.Table:
+    rows = max(round(part.num_rows * fraction), MIN_SAMPLE_ROWS)
     if rows >= part.num_rows:
         return part
     units, counts = np.unique(_units(model, part), return_inverse=True, return_counts=True)[1:]

@@ -9,10 +9,10 @@ import numpy as np
 from tondo.training.package.arrays import Floats, Ints
 
 BINS = 10
-_TINY = 1e-15
-_CALIBRATED = 0.1
+_EPSILON = 1e-15
+_CALIBRATION_TOLERANCE = 0.1
 _TIE = 1e-9
-_ROWS_AT_ONCE = 1_000
+_BATCH_SIZE = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ def auc(label: Floats, score: Floats) -> float | None:
 
 def log_loss(label: Floats, score: Floats) -> float:
     """The mean negative logarithm of the probability of the actual outcome."""
-    p = np.clip(score, _TINY, 1 - _TINY)
+    p = np.clip(score, _EPSILON, 1 - _EPSILON)
     return float(-np.mean(np.where(label == 1, np.log(p), np.log1p(-p))))
 
 
@@ -86,12 +86,12 @@ def mean_absolute(label: Floats, score: Floats) -> float:
     return float(np.mean(np.abs(score - label)))
 
 
-def log_loss_of_classes(label: Floats, score: Floats) -> float:
+def multiclass_log_loss(label: Floats, score: Floats) -> float:
     """Returns the multiclass log loss. An unseen class is given a probability of 0."""
     index = label.astype(np.int64)
     actual = np.take_along_axis(score, np.maximum(index, 0)[:, None], axis=1)[:, 0]
     actual = actual / np.maximum(score.sum(axis=1), 1)  # rounding up must not lower the loss
-    return float(-np.mean(np.log(np.clip(np.where(index < 0, 0.0, actual), _TINY, 1))))
+    return float(-np.mean(np.log(np.clip(np.where(index < 0, 0.0, actual), _EPSILON, 1))))
 
 
 def accuracy(label: Floats, score: Floats) -> float:
@@ -147,13 +147,13 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
     """
     groups = np.zeros(len(label), dtype=np.int64) if group is None else group
     gain = 2.0**label - 1
-    ideal = _discounted(groups, -label, gain)
-    actual = _discounted(groups, -score, gain)
+    ideal = _discounted_gains(groups, -label, gain)
+    actual = _discounted_gains(groups, -score, gain)
     relevant = ideal > 0
     return float(np.mean(actual[relevant] / ideal[relevant])) if relevant.any() else None
 
 
-def places(query: Floats, item: Floats, items: Floats) -> Floats:
+def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
     """Returns the zero-based rank of each query's ``item`` among all ``items``, by dot product.
 
     Other items that fit equally well count half, so that a model gains nothing from ties. If the
@@ -162,8 +162,8 @@ def places(query: Floats, item: Floats, items: Floats) -> Floats:
     query, items = query.astype(np.float64), items.astype(np.float64)
     fit = (query * item).sum(axis=1)
     counts = np.empty(len(query))
-    for start in range(0, len(query), _ROWS_AT_ONCE):
-        batch = slice(start, start + _ROWS_AT_ONCE)
+    for start in range(0, len(query), _BATCH_SIZE):
+        batch = slice(start, start + _BATCH_SIZE)
         fits = query[batch] @ items.T
         better = (fits > fit[batch, None] + _TIE).sum(axis=1)
         tied = (fits >= fit[batch, None] - _TIE).sum(axis=1) - better
@@ -171,10 +171,10 @@ def places(query: Floats, item: Floats, items: Floats) -> Floats:
     return np.where(np.isfinite(fit), counts, len(items))
 
 
-def places_among(query: Floats, item: Floats, name: Floats) -> Floats:
+def in_batch_item_ranks(query: Floats, item: Floats, name: Floats) -> Floats:
     """Ranks each row's item among the distinct items of all rows, identified by ``name``."""
     _, first = np.unique(name, return_index=True)
-    return places(query, item, item[first])
+    return item_ranks(query, item, item[first])
 
 
 def recall(ranks: Floats, k: int) -> float | None:
@@ -192,7 +192,7 @@ def reciprocal_rank(ranks: Floats) -> float | None:
 def is_calibrated(error: float, score: Floats) -> bool:
     """Returns whether a calibration error is small relative to the rarer outcome's rate."""
     rate = float(score.mean())
-    return error <= _CALIBRATED * min(rate, 1 - rate)
+    return error <= _CALIBRATION_TOLERANCE * min(rate, 1 - rate)
 
 
 def expected_metrics(score: Floats) -> dict[str, float | None]:
@@ -202,7 +202,7 @@ def expected_metrics(score: Floats) -> dict[str, float | None]:
     will be right. This is the idea of confidence-based performance estimation. It does not notice
     that the relation between features and outcomes has changed.
     """
-    p = np.clip(score, _TINY, 1 - _TINY)
+    p = np.clip(score, _EPSILON, 1 - _EPSILON)
     return {
         "auc": expected_auc(score),
         "logloss": float(-np.mean(p * np.log(p) + (1 - p) * np.log1p(-p))),
@@ -226,7 +226,7 @@ def expected_auc(score: Floats) -> float | None:
     return float(((positive * below).sum() + tied.sum() / 2) / pairs)
 
 
-def _discounted(group: Ints, key: Floats, gain: Floats) -> Floats:
+def _discounted_gains(group: Ints, key: Floats, gain: Floats) -> Floats:
     """The discounted gains of each group, with its rows in the order of ``key``."""
     order = np.lexsort((key, group))
     _, first, index = np.unique(group[order], return_index=True, return_inverse=True)

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import counting, event_ids
+from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.facts import ARRIVED
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -22,12 +22,12 @@ from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
-from tondo.training.package.columns import computed
+from tondo.training.package.columns import compute_column
 
 LABEL = "__label"
 """The column of a training frame that holds the label: a number, a class as text, or a list."""
 _YES, _NO = ("yes", "y", "true", "t"), ("no", "n", "false", "f")
-_SHOWN = 5
+_MAX_EXAMPLES = 5
 
 
 def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
@@ -47,7 +47,7 @@ def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]
     spine = model.spine
     expressions = [*spine.labels().values(), *([] if spine.where is None else [spine.where])]
     names = [name for expression in expressions for name in expression.names()]
-    return list(dict.fromkeys([*_kept(model, plans), *names]))
+    return list(dict.fromkeys([*_passthrough_columns(model, plans), *names]))
 
 
 def read_spine(
@@ -72,7 +72,7 @@ def read_spine(
     if len(ids.unique()) == len(ids):
         return build_spine(model, table.scan(snapshot, columns), plans)
     rows = table.scan(snapshot, [*dict.fromkeys([*columns, *source.deciding_columns(columns)])])
-    return build_spine(model, counting(rows, source), plans)
+    return build_spine(model, valid_events(rows, source), plans)
 
 
 def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan]) -> pa.Table:
@@ -80,7 +80,7 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
 
     Rows keep their order. Raises BadInput if the table lacks a column.
     """
-    columns = _kept(model, plans)
+    columns = _passthrough_columns(model, plans)
     for name in (*columns, *spine_columns(model, ())):
         if name not in table.column_names:
             raise BadInput(
@@ -90,8 +90,8 @@ def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan
     if model.spine.time == ARRIVED:
         table = _latest(table, model.split.columns)
     if model.spine.where is not None:
-        table = table.filter(_evaluated(model.spine.where, table))
-    values = {name: _evaluated(expr, table) for name, expr in model.spine.labels().items()}
+        table = table.filter(_evaluate(model.spine.where, table))
+    values = {name: _evaluate(expr, table) for name, expr in model.spine.labels().items()}
     spine = table.select(columns).append_column(LABEL, label_column(model, values))
     has_label = pc.invert(pc.is_null(spine.column(LABEL), nan_is_null=True))
     if model.spine.group:
@@ -110,7 +110,7 @@ def _latest(table: pa.Table, by: Sequence[str]) -> pa.Table:
     return table.take(pa.array(np.sort(indexes[arrivals[indexes] == newest])))
 
 
-def _kept(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
+def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
     """Returns the table columns that are copied into the spine."""
     spine = model.spine
     inputs = [name for plan in plans for name in (*plan.key_columns, *plan.request_columns)]
@@ -147,14 +147,14 @@ def label_numbers(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any
     try:
         return pc.cast(numbers, pa.float64(), safe=False)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-        raise not_learnable(model, pc.unique(values.drop_null()).to_pylist()) from None
+        raise invalid_label_error(model, pc.unique(values.drop_null()).to_pylist()) from None
 
 
-def not_learnable(model: CanvasModel, values: Sequence[object]) -> BadInput:
+def invalid_label_error(model: CanvasModel, values: Sequence[object]) -> BadInput:
     """Returns the error for an unusable label, listing its distinct values."""
     name = next(iter(model.spine.labels().values())).names()[0]
-    examples = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_SHOWN]]
-    more = ", …" if len(values) > _SHOWN else ""
+    examples = [f"{v:g}" if isinstance(v, float) else repr(v) for v in values[:_MAX_EXAMPLES]]
+    more = ", …" if len(values) > _MAX_EXAMPLES else ""
     comparison = f"col({name!r}) {'==' if isinstance(values[0], str) else '>'} {examples[0]}"
     return BadInput(
         f"{model.family} cannot train on the label {name!r} of {model.spine.place}, "
@@ -163,6 +163,6 @@ def not_learnable(model: CanvasModel, values: Sequence[object]) -> BadInput:
     )
 
 
-def _evaluated(expr: Expr, table: pa.Table) -> pa.Array:
+def _evaluate(expr: Expr, table: pa.Table) -> pa.Array:
     schema = {name: from_arrow(table.schema.field(name).type) for name in expr.names()}
-    return computed(Units(schema).convert(expr), schema, table)
+    return compute_column(Units(schema).convert(expr), schema, table)

@@ -11,7 +11,7 @@ from tondo.features.durations import as_duration, is_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import PARTS, EntitySplit, entity_splits
-from tondo.features.values.checks import checked_duration, lacks_unit, set_fields
+from tondo.features.values.checks import lacks_unit, set_fields, validate_duration
 from tondo.training.argument_types import check_fields
 
 Moment = datetime | int
@@ -69,14 +69,14 @@ class TimeSplit:
     ) -> TimeSplit:
         """Returns a copy with new end times, preserving the gaps between the periods."""
         return TimeSplit(
-            train=(self.train[0], _first(train_until, self.train[1])),
+            train=(self.train[0], _or_default(train_until, self.train[1])),
             validate=(
                 _next_start(self.train, self.validate, train_until),
-                _first(validate_until, self.validate[1]),
+                _or_default(validate_until, self.validate[1]),
             ),
             test=(
                 _next_start(self.validate, self.test, validate_until),
-                _first(test_until, self.test[1]),
+                _or_default(test_until, self.test[1]),
             ),
         )
 
@@ -112,7 +112,7 @@ class RollingSplit:
                     f"{length!r} is not a valid period length",
                     "Write train=days(365), with days from tondo.features.",
                 )
-            set_fields(self, **{name: checked_duration("RollingSplit", name, length, least=1)})
+            set_fields(self, **{name: validate_duration("RollingSplit", name, length, least=1)})
 
     def at(self, until: Moment) -> TimeSplit:
         """Returns the fixed time split that ends at ``until``."""
@@ -222,5 +222,5 @@ def _next_start(period: Period, following: Period, new_end: Moment | None) -> Mo
     return _micros(new_end) + gap if gap else new_end
 
 
-def _first(moment: Moment | None, default: Moment) -> Moment:
+def _or_default(moment: Moment | None, default: Moment) -> Moment:
     return default if moment is None else moment

@@ -12,7 +12,7 @@ from tondo.features.system.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import Output, StepCache
 from tondo.training.caching.code import Code
-from tondo.training.caching.keys import Project, frame_digest, key_of, seen_by
+from tondo.training.caching.keys import Project, frame_digest, key_of, model_for_step
 from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress
@@ -46,7 +46,7 @@ class Caching:
     first: str = ""
 
 
-Elsewhere = Callable[[str, Resources, RunContext, Sequence[Any]], Any]
+RemoteStepRunner = Callable[[str, Resources, RunContext, Sequence[Any]], Any]
 """A function that runs a step remotely with the given resources, and returns its output.
 
 Raises TrainingError if it fails or exceeds a limit.
@@ -68,7 +68,7 @@ class Stepper:
 
     context: RunContext
     caching: Caching | None = None
-    elsewhere: Elsewhere | None = None
+    elsewhere: RemoteStepRunner | None = None
     outputs: dict[str, Output] = field(default_factory=dict)
     done: list[StepDone] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
@@ -80,7 +80,7 @@ class Stepper:
         code = Code()
         if self.caching is not None:
             code = self.caching.project.code(model, name)
-            model = seen_by(name, model, code.names)
+            model = model_for_step(name, model, code.names)
         context = replace(self.context, model=model)
         digests = [each.digest for each in inputs]
         if not digests and self.caching is not None:
@@ -90,8 +90,8 @@ class Stepper:
         def work() -> Any:
             values = [each.value for each in inputs]
             if resources is None or self.elsewhere is None:
-                return _checked(name, function, function(context, *values))
-            return _checked(name, function, self.elsewhere(name, resources, context, values))
+                return _require_output(name, function, function(context, *values))
+            return _require_output(name, function, self.elsewhere(name, resources, context, values))
 
         return self._output(name, code, context, digests, work)
 
@@ -103,7 +103,7 @@ class Stepper:
 
     def once(self, name: str, inputs: Sequence[str], work: Callable[[], Any]) -> Any:
         """Runs ``work``, caching its result by name, model and input digests."""
-        context = replace(self.context, model=seen_by(name, self.context.model, ()))
+        context = replace(self.context, model=model_for_step(name, self.context.model, ()))
         return self._output(name, Code(), context, inputs, work).value
 
     def _output(
@@ -173,7 +173,7 @@ def _has_changed_files(output: Any, project: Project) -> bool:
     return files is not None and files.have_changed(import_folders(project.file)[1])
 
 
-def _checked(name: str, function: Callable[..., Any], output: Any) -> Any:
+def _require_output(name: str, function: Callable[..., Any], output: Any) -> Any:
     """Returns a step's output. Raises TrainingError with the step's location if it is None."""
     if output is not None:
         return output

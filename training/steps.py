@@ -32,11 +32,11 @@ from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, Report
-from tondo.training.retrieval import item_places, items_of, judged
-from tondo.training.spine import not_learnable
+from tondo.training.retrieval import evaluation_runtime, item_column_indexes, retrieval_items
+from tondo.training.spine import invalid_label_error
 from tondo.training.trainers.named_outputs import with_named_columns
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
-from tondo.training.training_rows import combined, recency_weights
+from tondo.training.training_rows import concat_splits, recency_weights
 
 SAMPLES = 200
 
@@ -67,7 +67,7 @@ def train(context: RunContext, dataset: Dataset) -> FittedModel:
     """
     model, labels = context.model, [split.label for split in dataset.splits().values()]
     if model.answer_kind == "probability" and not all(np.isin(x, (0, 1)).all() for x in labels):
-        raise not_learnable(model, np.unique(np.concatenate(labels)).tolist())
+        raise invalid_label_error(model, np.unique(np.concatenate(labels)).tolist())
     fitted = fit(context, dataset)
     return _refit(context, dataset, fitted) if model.refit else fitted
 
@@ -77,7 +77,7 @@ def _refit(context: RunContext, dataset: Dataset, first: FittedModel) -> FittedM
     model = replace(context.model, rounds=first.best_round + 1, early_stopping=0)
     # Checkpoints are kept by run id, and the second fit must not resume the first.
     refit_context = replace(context, model=model, run_id=f"{context.run_id}-refit")
-    rows = combined(dataset.train, _validation_rows(model, dataset))
+    rows = concat_splits(dataset.train, _validation_rows(model, dataset))
     second = fit(refit_context, replace(dataset, train=rows))
     return replace(
         second,
@@ -116,7 +116,7 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         answer=dataset.answer,
         categories=category_sizes(dataset.columns),
         columns=input_names(dataset.columns),
-        items=item_places(model, dataset),
+        items=item_column_indexes(model, dataset),
     )
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
     return context.trainer.fit(job, context.report)
@@ -164,7 +164,10 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
     model = context.model
     prepared = dataset.read_by(package)
     evaluation = measure(
-        model.service, prepared, judged(package, items_of(dataset)), model.segments
+        model.service,
+        prepared,
+        evaluation_runtime(package, retrieval_items(dataset)),
+        model.segments,
     )
     if not model.refit:
         return evaluation

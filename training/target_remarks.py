@@ -10,7 +10,7 @@ from tondo.training.package.arrays import Floats
 
 CHAMPION_TOLERANCE = 0.05
 """The fraction by which a target's RMSE may exceed the champion's without a warning."""
-_FEW_OF_A_CLASS = 10
+_MIN_CLASS_ROWS = 10
 
 
 def weak_target_remarks(
@@ -48,7 +48,7 @@ def decisive_row_remarks(kind: str, labels: Floats) -> Iterator[str]:
     """Warns if a score depends on a few test rows: those of a rare class, or an outlier."""
     if kind == "probability":
         rarer = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
-        if 0 < rarer < _FEW_OF_A_CLASS:
+        if 0 < rarer < _MIN_CLASS_ROWS:
             yield f"The rarer class has only {rarer} of the test rows, so all metrics are noisy."
     elif kind == "value":
         squares = (labels - np.median(labels)) ** 2

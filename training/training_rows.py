@@ -10,7 +10,7 @@ from tondo.training.dataset import Split
 from tondo.training.package.arrays import Floats
 
 
-def combined(first: Split, second: Split) -> Split:
+def concat_splits(first: Split, second: Split) -> Split:
     """Concatenates two splits, keeping their ranking groups separate."""
     group = None
     if first.group is not None and second.group is not None:

@@ -22,7 +22,7 @@ from tondo.serving.logs import log_as_json
 
 NAME = "tondo:control"
 
-_REST = 5
+_IDLE_PAUSE_FACTOR = 5
 """After an idle step, the loop pauses for this multiple of the step's CPU time."""
 
 _log = logging.getLogger("tondo.control")
@@ -52,7 +52,7 @@ class ControlActor:
 
     def __init__(self, build: BuildPlane, interval_s: float = 2.0) -> None:
         log_as_json(_log)
-        self._plane = _built(build, interval_s)
+        self._plane = _build_with_retries(build, interval_s)
         self._interval_s = interval_s
         self._wake = threading.Event()
         self._stop = threading.Event()
@@ -97,7 +97,7 @@ class ControlActor:
         while not self._stop.is_set():
             self._wake.clear()
             # Checking thousands of deployments takes CPU time that other processes need.
-            self._wake.wait(max(self._interval_s, _REST * self._step()))
+            self._wake.wait(max(self._interval_s, _IDLE_PAUSE_FACTOR * self._step()))
 
     def _step(self) -> float:
         """Runs a step. Returns its CPU time (s) if there was nothing to do, else 0."""
@@ -118,7 +118,7 @@ class ControlActor:
             self._steps += 1
 
 
-def _built(build: BuildPlane, interval_s: float) -> Plane:
+def _build_with_retries(build: BuildPlane, interval_s: float) -> Plane:
     """Builds the control plane, retrying indefinitely if the actor was restarted.
 
     Ray abandons an actor whose constructor fails, and after a reboot the database may not be

@@ -11,7 +11,7 @@ from typing import Any
 from tondo.actors.detached import detached, on_node
 
 NAME = "tondo:events"
-_CALLS = 64
+_MAX_CONCURRENCY = 64
 
 
 def start_event_writer(writer: type, home: str, node: str = "") -> Any:
@@ -26,7 +26,7 @@ def start_event_writer(writer: type, home: str, node: str = "") -> Any:
         actor_class(),
         NAME,
         max_task_retries=0,
-        max_concurrency=_CALLS,
+        max_concurrency=_MAX_CONCURRENCY,
         scheduling_strategy=strategy,
     )
     return actor.remote(writer, home)

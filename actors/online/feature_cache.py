@@ -18,14 +18,14 @@ import ray
 from tondo.actors.detached import NAMESPACE, detached
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError, Unavailable
-from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
+from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.online.tiers import Breaker
 from tondo.features.system.clock import Clock
-from tondo.features.system.deadline import ENDLESS, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
 _CONCURRENCY = 32
-_LONGEST_S = 0.4
+_MAX_TIMEOUT_S = 0.4
 """The maximum timeout for a cache call, which blocks other requests."""
 
 BuildReads = Callable[[], OnlineReads]
@@ -40,7 +40,7 @@ class FeatureCache:
         self._lock = threading.Lock()
         self._requested = 0
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         """The cells of each (view, key), in order."""
         self._requested += len(entities)
         return self._opened().read(entities, at)
@@ -79,10 +79,10 @@ class Shard:
     def _call(self, method: str, *arguments: Any) -> Any:
         try:
             if self._actor is None:
-                self._actor = _running(self._name)
+                self._actor = _get_actor(self._name)
             # ray.get would log a warning, because replicas block their event loop here on purpose.
             call = getattr(self._actor, method).remote(*arguments)
-            return call.future().result(timeout=self._patience_s())
+            return call.future().result(timeout=self._timeout_s())
         except Exception as error:
             cause = getattr(error, "cause", None)
             if isinstance(cause, FeatureError):
@@ -92,12 +92,12 @@ class Shard:
                 f"{self._name} is not responding: {type(error).__name__}", "Check tondo status."
             ) from error
 
-    def _patience_s(self) -> float:
+    def _timeout_s(self) -> float:
         """Returns a timeout that leaves half the remaining time for reading the store."""
         deadline = current_deadline()
-        if deadline is ENDLESS:
+        if deadline is NO_DEADLINE:
             return self._deadline_s
-        return min(self._deadline_s, _LONGEST_S, deadline.left() / SECOND / 2)
+        return min(self._deadline_s, _MAX_TIMEOUT_S, deadline.left() / SECOND / 2)
 
 
 class CachePool(OnlineReads):
@@ -118,19 +118,21 @@ class CachePool(OnlineReads):
         versions: tuple[Version, ...] = self._answer(self._number(view.encode()), "versions", view)
         return versions
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         keys_by_shard: dict[int, list[EntityKey]] = {}
         for view, key in dict.fromkeys(entities):
             keys_by_shard.setdefault(self._number(key), []).append((view, key))
 
-        def read_shard(index: int) -> Sequence[Found | None]:
-            cells: Sequence[Found | None] = self._answer(index, "read", keys_by_shard[index], at)
+        def read_shard(index: int) -> Sequence[EntityCells | None]:
+            cells: Sequence[EntityCells | None] = self._answer(
+                index, "read", keys_by_shard[index], at
+            )
             return cells
 
         # The threads need the request's deadline, which is in the context.
         calls = [(copy_context(), read_shard, index) for index in keys_by_shard]
         results = (self._threads.map if len(keys_by_shard) > 1 else map)(_run, calls)
-        cells: dict[EntityKey, Found | None] = {}
+        cells: dict[EntityKey, EntityCells | None] = {}
         for keys, shard_cells in zip(keys_by_shard.values(), results, strict=True):
             cells |= zip(keys, shard_cells, strict=True)
         return [cells[each] for each in entities]
@@ -149,12 +151,12 @@ class CachePool(OnlineReads):
         return result
 
 
-def _run(call: tuple[Context, Callable[[int], Sequence[Found | None]], int]) -> Any:
+def _run(call: tuple[Context, Callable[[int], Sequence[EntityCells | None]], int]) -> Any:
     context, read_shard, index = call
     return context.run(read_shard, index)
 
 
-def _running(name: str) -> Any:
+def _get_actor(name: str) -> Any:
     # Without a cluster, Ray would start one.
     if not ray.is_initialized():
         raise Unavailable(f"{name} is not running", "Start the platform with tondo up.")

@@ -27,8 +27,8 @@ from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.store import Version
-from tondo.features.stream.landing import ALLOCATIONS, BLOCK
-from tondo.features.stream.pace import SETTLING, Pace
+from tondo.features.stream.landing import BLOCK, GC_THRESHOLD
+from tondo.features.stream.pace import JOIN_DELAY, FlushThrottle
 from tondo.features.stream.screen import OUTCOMES
 from tondo.features.system.clock import Clock, SystemClock
 
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor
     from tondo.serving.tracing.tracer import Traces
 
-_MOST = 1_000
+_MAX_PENDING_TRACES = 1_000
 OpenTraces = Callable[[], "Traces | None"]
 _TAGS = ("stream", "partition")
-_SHOWN = ("offset", "duplicates", "rejected_after_copy")
+_STATUS_FIELDS = ("offset", "duplicates", "rejected_after_copy")
 _RETRIES = 5
-_APPENDING = _EVERY = 10 * SECOND
-_PATIENCE = 30.0
+_WATERMARK_DELAY = _WATERMARK_INTERVAL = 10 * SECOND
+_JOIN_TIMEOUT_S = 30.0
 _log = logging.getLogger("tondo.stream")
 BuildProcessor = Callable[[], "StreamProcessor"]
 
@@ -57,7 +57,7 @@ class TracedEvents:
         self._worker = worker
         self._open_traces = open_traces
         self._traces: Traces | None = None
-        self._waiting: deque[tuple[int, str, int]] = deque(maxlen=_MOST)
+        self._waiting: deque[tuple[int, str, int]] = deque(maxlen=_MAX_PENDING_TRACES)
         self._seeing = threading.Lock()
 
     def follow(self, end: int, traceparent: str, now: int) -> None:
@@ -113,7 +113,7 @@ class StreamHealth:
         self._seen: dict[str, int] = {}
         self._caught_up = now
         self.latest: dict[str, Any] = {"failing": "", "is_starting": True}
-        self.latest |= dict.fromkeys([*descriptions, *_SHOWN], 0)
+        self.latest |= dict.fromkeys([*descriptions, *_STATUS_FIELDS], 0)
 
     def begin(self, stats: Mapping[str, Any]) -> None:
         """Sets the values from which the counters start."""
@@ -129,9 +129,9 @@ class StreamHealth:
         self._set("quarantined_events", stats["quarantined"])
         if stats["oldest"] is not None:
             self._set("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
-        self.latest |= {name: stats[name] for name in _SHOWN}
+        self.latest |= {name: stats[name] for name in _STATUS_FIELDS}
 
-    def see_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
+    def record_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
         """Updates the number of events that were not read at ``now``."""
         if not (events or is_cut_off):
             self._caught_up = now
@@ -166,7 +166,7 @@ class StreamWorker:
         clock: Clock | None = None,
         traces: OpenTraces = lambda: None,
     ) -> None:
-        gc.set_threshold(ALLOCATIONS)
+        gc.set_threshold(GC_THRESHOLD)
         self._build = build
         self._flush_s, self._land_s, self._snapshot_s = flush_s, land_s, snapshot_s
         self._clock = clock or SystemClock()
@@ -177,7 +177,7 @@ class StreamWorker:
         self._wake, self._stop = threading.Event(), threading.Event()
         self._failures, self._last_failure = 0, ""
         self._landed_at = time.monotonic()
-        self._pace = Pace(flush_s / 4)
+        self._pace = FlushThrottle(flush_s / 4)
         self._health = StreamHealth(name, self._clock.now())
         self._traced = TracedEvents(name, traces)
         self._topic = CopierClient(name, open_feed)
@@ -284,7 +284,7 @@ class StreamWorker:
         self._wake.set()
         self._topic.close()
         for thread in (self._thread, self._copier):
-            thread.join(timeout=_PATIENCE)
+            thread.join(timeout=_JOIN_TIMEOUT_S)
         if self._processor is not None and self._processor.source.topic:
             self._attempt(self.land)  # a renamed source continues after what this one has copied
         self._attempt(self._copy)
@@ -375,12 +375,12 @@ class StreamWorker:
                     processor.flush(self._heard_until(now) if is_current else None)
                     self._updated_stats(processor)
                 backlog = processor.backlog() if is_behind else 0
-                self._health.see_backlog(backlog, now, is_cut_off=self._is_cut_off)
+                self._health.record_backlog(backlog, now, is_cut_off=self._is_cut_off)
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
         """Returns the cutoff (UTC µs) at which events are deferred to a later step."""
         is_joined = any(join.view.source.stream for join in processor.source.joined_views)
-        return now - SETTLING if is_joined else FOREVER
+        return now - JOIN_DELAY if is_joined else FOREVER
 
     def _heard_until(self, now: int) -> int:
         """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).
@@ -388,7 +388,7 @@ class StreamWorker:
         It distinguishes a silent source from a worker that has stopped. It is in the past because
         events may still be on their way, and rounded because each new value causes a write.
         """
-        return (now - _APPENDING) // _EVERY * _EVERY
+        return (now - _WATERMARK_DELAY) // _WATERMARK_INTERVAL * _WATERMARK_INTERVAL
 
     def _land(self) -> int:
         processor = self._opened()

@@ -14,16 +14,16 @@ from tondo.actors.detached import on_node
 from tondo.actors.online.feeding import Feeding, OpenFeed
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, TondoError, Unavailable
-from tondo.features.stream.landing import ALLOCATIONS
+from tondo.features.stream.landing import GC_THRESHOLD
 
-_PATIENCE_S = 20.0
+_TIMEOUT_S = 20.0
 
 
 class TopicCopier(Feeding):
     """Runs a topic feed in a separate process. Ray stops it if its worker dies."""
 
     def __init__(self, name: str, open_feed: OpenFeed, source: Source, worker: Any) -> None:
-        gc.set_threshold(ALLOCATIONS)
+        gc.set_threshold(GC_THRESHOLD)
         super().__init__(name, open_feed, source, lambda: worker.wake.remote())
 
 
@@ -48,7 +48,7 @@ class CopierClient:
                 self._start()
             else:
                 try:
-                    self.call("restart", source, timeout=_PATIENCE_S)
+                    self.call("restart", source, timeout=_TIMEOUT_S)
                 except Unavailable:
                     self._start()
 
@@ -83,7 +83,7 @@ class CopierClient:
         with self._lock:
             if self._actor is not None:
                 with suppress(TondoError):
-                    self.call("close", timeout=_PATIENCE_S)
+                    self.call("close", timeout=_TIMEOUT_S)
                 ray.kill(self._actor)
             self._actor = None
 

@@ -28,12 +28,12 @@ def login(
     Opens a browser. On a machine without one, shows a code to enter on another device.
     """
     from tondo.app.access.login import address, sign_in
-    from tondo.app.access.private_urls import is_private
+    from tondo.app.access.private_urls import is_secure_url
 
     refuse_in_job()
     with usage():
         url = address(url)
-    if not is_private(url):
+    if not is_secure_url(url):
         note(f"Warning: {url} is not https. Others on the network can read your traffic.")
     user = sign_in(url, note, None if no_browser else _browser(), port)
     say(f"signed in to {url} as {user}")

@@ -10,25 +10,35 @@ from typing import Any
 import jwt
 from jwt import PyJWK, PyJWKSet, PyJWTError
 
-from tondo.app.access.json_requests import ask
-from tondo.app.access.private_urls import is_private
+from tondo.app.access.json_requests import request_json
+from tondo.app.access.private_urls import is_secure_url
 from tondo.app.errors import Unavailable
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
-SIGNATURES = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
+SIGNING_ALGORITHMS = (
+    "RS256",
+    "RS384",
+    "RS512",
+    "PS256",
+    "PS384",
+    "PS512",
+    "ES256",
+    "ES384",
+    "ES512",
+)
 """The accepted signing algorithms. All are asymmetric, so only the provider can sign."""
-_PAUSE = 10 * SECOND
-_LIFE = 10 * MINUTE
+_MIN_REFRESH_INTERVAL = 10 * SECOND
+_KEY_TTL = 10 * MINUTE
 _LEEWAY_SECONDS = 30
-_REMEMBERED = 4_096
-_LOGIN = "Sign in again: tondo login URL"
+_TOKEN_CACHE_SIZE = 4_096
+_LOGIN_HINT = "Sign in again: tondo login URL"
 
 
 def discover(issuer: str) -> Mapping[str, Any]:
     """Fetches the provider's discovery document. Raises Unavailable."""
-    description = _ask(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
+    description = _get_json(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
     if description.get("issuer") != issuer:
         raise Unavailable(
             f"the provider at {issuer} reports its issuer as {description.get('issuer')!r}",
@@ -70,25 +80,25 @@ class ProviderKeys:
     def _is_due(self, name: str | None) -> bool:
         if self._refreshed_at is None:
             return True
-        wait = _LIFE if name in self._keys else _PAUSE
+        wait = _KEY_TTL if name in self._keys else _MIN_REFRESH_INTERVAL
         return not 0 <= self._clock.now() - self._refreshed_at < wait
 
     def _read(self) -> None:
         try:
-            self._keys, self._failure = keys_of(self._issuer), None
+            self._keys, self._failure = fetch_signing_keys(self._issuer), None
         except Unavailable as error:
             self._failure = error
         self._refreshed_at = self._clock.now()
 
 
-def keys_of(issuer: str) -> Mapping[str | None, PyJWK]:
+def fetch_signing_keys(issuer: str) -> Mapping[str | None, PyJWK]:
     """Fetches a provider's signing keys, indexed by key id. Raises Unavailable."""
     url = str(discover(issuer).get("jwks_uri"))
     try:
         keys = [
             key
-            for key in PyJWKSet.from_dict(dict(_ask(url))).keys
-            if key.algorithm_name in SIGNATURES and key.public_key_use in ("sig", None)
+            for key in PyJWKSet.from_dict(dict(_get_json(url))).keys
+            if key.algorithm_name in SIGNING_ALGORITHMS and key.public_key_use in ("sig", None)
         ]
     except PyJWTError as error:
         raise Unavailable(f"{url} has no usable signing keys: {error}", _HINT) from None
@@ -96,10 +106,10 @@ def keys_of(issuer: str) -> Mapping[str | None, PyJWK]:
     return {key.key_id: key for key in keys} | ({None: keys[0]} if len(keys) == 1 else {})
 
 
-def _ask(url: str) -> Mapping[str, Any]:
-    if not is_private(url):
+def _get_json(url: str) -> Mapping[str, Any]:
+    if not is_secure_url(url):
         raise Unavailable(f"the provider URL {url} is not https", _HINT)
-    status, body = ask(url, _HINT)
+    status, body = request_json(url, _HINT)
     if status != 200:
         raise Unavailable(f"{url} returned HTTP {status}", _HINT)
     return body
@@ -108,7 +118,7 @@ def _ask(url: str) -> Mapping[str, Any]:
 _HINT = "Check sign_on.issuer, and that the provider can be reached from here."
 
 
-class TokenCheck:
+class TokenVerifier:
     """Verifies tokens that one provider issued for any of the given audiences.
 
     A verified signature is cached for as long as the provider publishes the key.
@@ -119,17 +129,17 @@ class TokenCheck:
         self._audiences = list(audiences)
         self._clock = clock
         self._keys = ProviderKeys(issuer, clock)
-        self._decode_cached = lru_cache(_REMEMBERED)(self._read)
+        self._decode_cached = lru_cache(_TOKEN_CACHE_SIZE)(self._read)
 
     def claims(self, token: str) -> Mapping[str, Any]:
         """Verifies a token and returns its claims.
 
         Raises Unauthorized if it is invalid, and Unavailable if the keys cannot be fetched.
         """
-        name = _key_name(token)
+        name = _key_id(token)
         key = self._keys.get(name)
         if key is None:
-            raise Unauthorized(f"the token was signed with unknown key {name!r}", _LOGIN)
+            raise Unauthorized(f"the token was signed with unknown key {name!r}", _LOGIN_HINT)
         claims = self._decode_cached(token, key)
         self._check_times(claims)
         return claims
@@ -139,7 +149,7 @@ class TokenCheck:
             return jwt.decode(
                 token,
                 key,
-                algorithms=SIGNATURES,
+                algorithms=SIGNING_ALGORITHMS,
                 audience=self._audiences,
                 issuer=self._issuer,
                 options={
@@ -150,21 +160,21 @@ class TokenCheck:
                 },
             )
         except (PyJWTError, ValueError, RecursionError) as error:
-            raise Unauthorized(f"the token is not valid: {error}", _LOGIN) from None
+            raise Unauthorized(f"the token is not valid: {error}", _LOGIN_HINT) from None
 
     def _check_times(self, claims: Mapping[str, Any]) -> None:
         now = self._clock.now() / SECOND
         start, end = claims.get("nbf", now), claims["exp"]
         if not (isinstance(start, int | float) and isinstance(end, int | float)):
-            raise Unauthorized("the token's validity period is not numeric", _LOGIN)
+            raise Unauthorized("the token's validity period is not numeric", _LOGIN_HINT)
         # The comparisons are negated so that NaN is rejected.
         if not now < end + _LEEWAY_SECONDS:
-            raise Unauthorized("the token has expired", _LOGIN)
+            raise Unauthorized("the token has expired", _LOGIN_HINT)
         if not now >= start - _LEEWAY_SECONDS:
             raise Unauthorized("the token is not valid yet", "Check this machine's clock.")
 
 
-def _key_name(token: str) -> str | None:
+def _key_id(token: str) -> str | None:
     try:
         name = jwt.get_unverified_header(token).get("kid")
     except (PyJWTError, ValueError, RecursionError):

@@ -12,10 +12,10 @@ from tondo.app.errors import Unavailable
 
 SECONDS = 5.0
 """The connect timeout and the read timeout."""
-Answer = tuple[int, Mapping[str, Any]]
+JsonReply = tuple[int, Mapping[str, Any]]
 
 
-def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
+def request_json(url: str, hint: str, form: Mapping[str, str] | None = None) -> JsonReply:
     """Sends a GET, or a POST if ``form`` is given, and returns the status and JSON body.
 
     Raises Unavailable with ``hint`` if the request fails or the body is not a JSON object.
@@ -29,7 +29,7 @@ def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
             data=form,
             timeout=SECONDS,
             trust_env=not is_on_loopback(url),  # a proxy cannot reach this machine's own addresses
-            verify=authorities(),
+            verify=default_ssl_context(),
         )
         body = response.json()
     except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
@@ -40,7 +40,7 @@ def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
 
 
 @cache
-def authorities() -> SSLContext:
+def default_ssl_context() -> SSLContext:
     """Returns a cached SSL context, since loading CA certificates is slower than most requests."""
     import httpx
 

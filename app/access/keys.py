@@ -94,12 +94,12 @@ class KeyFile:
         ``only`` restricts the key to some models, services and sources, and ``length`` is its
         lifetime in µs. See ``Key`` for ``role`` and ``projects``. Raises BadInput or Conflict.
         """
-        _check(name, only, role, projects)
+        _validate_key_options(name, only, role, projects)
         secret, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
         allowed = stored_patterns(name, only) or ((_CONTROL,) if role else ())
         key = Key(name, _digest(secret), now, allowed, expires_at, role, tuple(projects))
-        with locked(self.path.with_suffix(".lock")):
+        with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()
             if any(each.name == name for each in keys):
                 raise Conflict(
@@ -111,7 +111,7 @@ class KeyFile:
 
     def revoke(self, name: str) -> None:
         """Removes a key; replicas reject it within a second. Raises NotFound."""
-        with locked(self.path.with_suffix(".lock")):
+        with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()
             remaining = tuple(key for key in keys if key.name != name)
             if len(remaining) == len(keys):
@@ -125,7 +125,7 @@ class KeyFile:
         digest = _digest(secret)
         return next((key for key in self.list() if key.sha256 == digest), None)
 
-    def knows(self, secret: str) -> bool:
+    def is_unrestricted(self, secret: str) -> bool:
         """Checks whether a secret belongs to a key with no restrictions and no expiry."""
         key = self.find(secret)
         return key is not None and not (key.only or key.expires_at is not None)
@@ -136,7 +136,7 @@ class KeyFile:
 
 def ensure_operator_key(keys: KeyFile, path: Path) -> bool:
     """Creates the operator's key in ``path`` (mode 0600), unless there is a valid one."""
-    if path.exists() and keys.knows(path.read_text().strip()):
+    if path.exists() and keys.is_unrestricted(path.read_text().strip()):
         return False
     with suppress(NotFound):
         keys.revoke(OPERATOR)
@@ -145,7 +145,7 @@ def ensure_operator_key(keys: KeyFile, path: Path) -> bool:
 
 
 @contextmanager
-def locked(file: Path) -> Iterator[None]:
+def exclusive_file_lock(file: Path) -> Iterator[None]:
     """Holds an inter-process lock on ``file``, creating its folder with mode 0700 if needed."""
     file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     with file.open("w") as lock:
@@ -161,7 +161,9 @@ def write_private(path: Path, text: str, *, overwrite: bool = True) -> None:
         temporary.write_text(text)
 
 
-def _check(name: str, only: Sequence[str], role: str, projects: Sequence[str]) -> None:
+def _validate_key_options(
+    name: str, only: Sequence[str], role: str, projects: Sequence[str]
+) -> None:
     if not _NAME.fullmatch(name):
         raise BadInput(
             f"{name!r} is not a valid key name", "Use lower-case letters, digits, _ . and -."

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
 
 
-def is_private(url: str) -> bool:
+def is_secure_url(url: str) -> bool:
     """Checks whether a URL uses HTTPS, or HTTP on a loopback address."""
     scheme, host = _scheme_and_host(url)
     return bool(host) and (scheme == "https" or (scheme == "http" and host in LOOPBACK))

@@ -17,7 +17,9 @@ from tondo.app.access.keys import write_private
 _REFERENCE = re.compile(r"\benv:(\w+)", re.ASCII)
 
 
-def put_aside(config: Path, file: Path, environment: Mapping[str, str]) -> frozenset[str]:
+def save_provider_secrets(
+    config: Path, file: Path, environment: Mapping[str, str]
+) -> frozenset[str]:
     """Saves the secret variables that the gateway config references, and returns their names."""
     names = frozenset(_REFERENCE.findall(config.read_text()) if config.exists() else ())
     secrets = {name: environment[name] for name in names if name in environment}
@@ -26,7 +28,7 @@ def put_aside(config: Path, file: Path, environment: Mapping[str, str]) -> froze
     return names
 
 
-def bring_back(file: Path) -> None:
+def load_provider_secrets(file: Path) -> None:
     """Loads the saved secrets into this process's environment, without overriding variables."""
     for name, value in _read(file).items():
         os.environ.setdefault(name, value)

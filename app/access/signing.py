@@ -35,12 +35,12 @@ class Signature:
 def sign(path: Path, content: bytes) -> Signature:
     """Signs bytes with the private key at ``path``, created on first use (mode 0600)."""
     private = _private_key(path)
-    return Signature(_public(private), private.sign(content).hex())
+    return Signature(_format_public_key(private), private.sign(content).hex())
 
 
-def own_key(path: Path) -> str:
+def installation_public_key(path: Path) -> str:
     """Returns this installation's public key, or "" if nothing has been signed yet."""
-    return _public(_private_key(path)) if path.exists() else ""
+    return _format_public_key(_private_key(path)) if path.exists() else ""
 
 
 def read_key(text: str) -> str:
@@ -53,7 +53,7 @@ def read_key(text: str) -> str:
     return text
 
 
-def _public(private: Ed25519PrivateKey) -> str:
+def _format_public_key(private: Ed25519PrivateKey) -> str:
     return f"ed25519:{private.public_key().public_bytes_raw().hex()}"
 
 

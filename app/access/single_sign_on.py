@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from tondo.app.access.identity_provider import TokenCheck
+from tondo.app.access.identity_provider import TokenVerifier
 from tondo.app.access.results import SignOnInfo
 from tondo.app.errors import NotFound
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
-_LONGEST = 256
+_MAX_NAME_LENGTH = 256
 _UNLISTED_HINT = (
     "Configure the provider to send only the groups that are assigned to this application "
     "(Entra sends at most 200), or add the user to the project by name."
@@ -34,7 +34,7 @@ class SignOnSettings(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Person:
+class SignedInUser:
     """A signed-in user, with the groups that the provider lists for them.
 
     ``has_unlisted_groups`` means that the provider omitted their groups from the token.
@@ -52,16 +52,16 @@ class SingleSignOn:
         others = (each.strip() for each in settings.audiences.split(","))
         audiences = [settings.client_id, *filter(None, others)]
         self._settings = settings
-        self._tokens = TokenCheck(settings.issuer, audiences, clock)
+        self._tokens = TokenVerifier(settings.issuer, audiences, clock)
 
-    def person(self, token: str) -> Person:
+    def person(self, token: str) -> SignedInUser:
         """Verifies a token and returns its user.
 
         Raises Unauthorized if the token is invalid, and Unavailable if the signing key is not
         cached and the provider is unreachable.
         """
         claims = self._tokens.claims(token)
-        return Person(self._name(claims), self._groups(claims), self._omits_groups(claims))
+        return SignedInUser(self._name(claims), self._groups(claims), self._omits_groups(claims))
 
     def _name(self, claims: Mapping[str, Any]) -> str:
         is_verified = claims.get("email_verified") is True
@@ -132,4 +132,4 @@ def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
 
 def _is_name(value: Any) -> bool:
     """Checks whether a value is safe to use in member lists and log lines."""
-    return isinstance(value, str) and 0 < len(value) <= _LONGEST and value.isprintable()
+    return isinstance(value, str) and 0 < len(value) <= _MAX_NAME_LENGTH and value.isprintable()

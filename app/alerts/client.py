@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, length_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -19,7 +19,7 @@ else:
     operations = lazy_module("tondo.app.alerts.operations")
 
 
-class AlertMethods(Calls):
+class AlertMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for alerts."""
 
     def alerts(self) -> Listing[ListedAlert]:

@@ -6,9 +6,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Columns, Output, OutputOption, brief, say, show_list
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    format_short_time,
+    say,
+    show_list,
+)
 
 if TYPE_CHECKING:
     from tondo.app.alerts.results import (
@@ -23,14 +30,14 @@ app = typer.Typer(help="List, silence and test alerts.", no_args_is_help=True)
 def list_command(output: OutputOption = Output.table) -> None:
     """List alerts from the last 30 days, newest first."""
     columns: Columns[ListedAlert] = {
-        "SINCE": lambda row: brief(row["since"]),
-        "ENDED": lambda row: brief(row["ended"]),
+        "SINCE": lambda row: format_short_time(row["since"]),
+        "ENDED": lambda row: format_short_time(row["ended"]),
         "RESOURCE": lambda row: row["resource"],
         "ALERT": lambda row: " ".join(row["text"].split()),  # an error can have many lines
         "DELIVERY": lambda row: row["delivery"],
         "HINT": lambda row: row["hint"] if row["ended"] is None else "",
     }
-    show_list(here().alerts(), columns, output, none="no alerts")
+    show_list(current_client().alerts(), columns, output, none="no alerts")
 
 
 @app.command()
@@ -41,12 +48,12 @@ def silence(
 ) -> None:
     """Silence a resource's alerts temporarily; --for 0s removes the silence."""
     with usage():
-        until = here().silence(resource, length, reason)["until"]
+        until = current_client().silence(resource, length, reason)["until"]
     say(f"{resource} is silenced until {until}")
 
 
 @app.command()
 def test() -> None:
     """Send a test alert to all receivers."""
-    here().test_alerts()
+    current_client().test_alerts()
     say("all receivers accepted the test alert and its resolution")

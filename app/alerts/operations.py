@@ -15,9 +15,9 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.platform_parts import PARTS
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import of_caller, refuse_without, seen
-from tondo.app.operations.project_lookup import home_of
-from tondo.app.times import read_length
+from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
+from tondo.app.operations.project_lookup import resource_project
+from tondo.app.times import read_duration_or_zero
 
 
 class Silence(BaseModel):
@@ -48,14 +48,14 @@ def silence(platform: Platform, who: Identity, request: Silence) -> SilencedReso
     """Temporarily silences the alerts for a resource or platform component."""
     address = request.resource
     if address in PARTS:
-        refuse_without(who, Role.OPERATOR, EVERYWHERE)
+        require_role(who, Role.OPERATOR, EVERYWHERE)
     else:
         kind, _, text = address.partition("/")
-        name = of_caller(platform, who).called(kind_of(kind), text)
-        seen(who, platform, {"kind": kind, "name": name})
+        name = scope_to_caller(platform, who).called(kind_of(kind), text)
+        require_visible(who, platform, {"kind": kind, "name": name})
         with platform.catalog() as catalog:
             resource = catalog.get(kind_of(kind), name).resource
-        refuse_without(who, Role.OWNER, home_of(resource, {}))
+        require_role(who, Role.OWNER, resource_project(resource, {}))
         address = resource.address
-    until = silence_alerts(platform, address, read_length(request.length), request.reason)
+    until = silence_alerts(platform, address, read_duration_or_zero(request.length), request.reason)
     return {"resource": address, "until": until}

@@ -7,17 +7,17 @@ from fastapi import Request
 from tondo.app.access.results import CallerIdentity, SignOnInfo
 from tondo.app.access.roles import Role
 from tondo.app.access.single_sign_on import sign_on_info
-from tondo.app.api.console.rendering import HOME
+from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.console.sessions import Sessions
 from tondo.app.api.results.platform import ConsoleTicket, OpenApiDocument
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.operations.declaring import Scope
 
 routes = Routes("Administration")
 
 
 @routes.add_public("/sign-on")
-def sign_on(platform: Installed) -> SignOnInfo:
+def sign_on(platform: PlatformDep) -> SignOnInfo:
     """Returns the single sign-on settings for ``tondo login``. Requires no authentication."""
     return sign_on_info(platform.settings.sign_on)
 
@@ -33,7 +33,7 @@ def ticket(request: Request) -> ConsoleTicket:
     """Creates a single-use console sign-in link that expires after one minute."""
     sessions: Sessions = request.app.state.sessions
     ticket_id = sessions.ticket(request.headers.get("authorization", ""))
-    return {"path": f"{HOME}/enter?ticket={ticket_id}"}
+    return {"path": f"{CONSOLE_PATH}/enter?ticket={ticket_id}"}
 
 
 @routes.add("GET", "/openapi.json", Role.VIEWER, Scope.CHOSEN)

@@ -17,11 +17,11 @@ from tondo.app.api import administration, files, metrics, ray_jobs
 from tondo.app.api.agents.routes import routes as agent_routes
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
-from tondo.app.api.console.rendering import HOME
+from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.console.sessions import Sessions
-from tondo.app.api.entrance import Entrance
+from tondo.app.api.entrance import AuthMiddleware
 from tondo.app.api.openapi import declare_problems, with_result_schemas
-from tondo.app.api.problems import PREFIX, refused
+from tondo.app.api.problems import PREFIX, handle_request_error
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.registry import all_operations
@@ -36,8 +36,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.routes import routes as monitoring_routes
 from tondo.app.streams.routes import routes as stream_routes
 
-_OPEN_PAGES = (f"{HOME}/{page}" for page in ("enter", "live.js", "sign-in"))
-OPEN = frozenset({f"{PREFIX}/v1/sign-on", *_OPEN_PAGES})
+_OPEN_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
+PUBLIC_PATHS = frozenset({f"{PREFIX}/v1/sign-on", *_OPEN_PAGES})
 """Paths that need no key."""
 
 
@@ -100,7 +100,7 @@ class _ControlApi(FastAPI):
         work_results = {
             (operation.method, _V1 + operation.path): operation.signature.return_annotation
             for _, operation in all_operations()
-            if operation.takes_long
+            if operation.is_long_running
         }
         document = with_result_schemas(super().openapi(), responses, work_results)
         declare_problems(document)
@@ -129,18 +129,18 @@ def build_app(platform: Platform) -> FastAPI:
     for prefix, group in _MOUNTS:
         app.include_router(group, prefix=prefix)
     for error_type in (TondoError, RequestValidationError, HTTPException, Exception):
-        app.add_exception_handler(error_type, refused)
+        app.add_exception_handler(error_type, handle_request_error)
     for module in (pages, observation_pages, actions):
-        app.include_router(module.routes, prefix=HOME, include_in_schema=False)
+        app.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
     labels = {n: spec["by"] for group in known_metrics().values() for n, spec in group.items()}
     app.state.metrics = RecentMetrics(labels)
     app.state.callers, app.state.sessions = Callers(platform), Sessions(platform.clock)
     app.state.refusals = Refusals(platform)
     app.add_middleware(
-        Entrance,
+        AuthMiddleware,
         callers=app.state.callers,
         sessions=app.state.sessions,
-        error_handler=refused,
-        public_paths=OPEN,
+        error_handler=handle_request_error,
+        public_paths=PUBLIC_PATHS,
     )
     return app

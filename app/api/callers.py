@@ -31,7 +31,7 @@ class Callers:
         self._sign_on = SingleSignOn(self._settings, platform.clock) if has_provider else None
 
     @property
-    def are_not_asked(self) -> bool:
+    def is_auth_disabled(self) -> bool:
         """Whether access control is off, which gives every local user full access."""
         return self._platform.settings.http.auth == "off"
 
@@ -40,9 +40,9 @@ class Callers:
 
         Raises Unauthorized.
         """
-        if self.are_not_asked:
+        if self.is_auth_disabled:
             return LOCAL
-        token = _token(authorization)
+        token = _bearer_token(authorization)
         if not token:
             raise Unauthorized("the request has no API key", _HINT)
         if token.startswith(TOKEN_PREFIX):
@@ -58,7 +58,7 @@ class Callers:
         Raises Unauthorized and Unavailable.
         """
         assert self._sign_on is not None
-        person = self._sign_on.person(_token(authorization))
+        person = self._sign_on.person(_bearer_token(authorization))
         if set(person.name) & set(":/ ") or person.name in _RESERVED:
             raise Unauthorized(
                 f"{person.name!r} could be mistaken for a group, a key or the platform itself",
@@ -94,9 +94,9 @@ class Callers:
         with self._platform.catalog() as catalog:
             projects = projects_in(catalog.resources("Project"))
         roles = roles_of(names, projects)
-        if names & _listed(self._settings.operators):
+        if names & _split_names(self._settings.operators):
             roles[EVERYWHERE] = Role.OPERATOR
-        elif (names | {_EVERYBODY}) & _listed(self._settings.viewers):
+        elif (names | {_EVERYBODY}) & _split_names(self._settings.viewers):
             roles[EVERYWHERE] = Role.VIEWER
         return roles
 
@@ -110,12 +110,12 @@ def roles_of(names: Collection[str], projects: Mapping[str, ProjectSpec]) -> dic
     return {project: max(roles) for project, roles in project_roles.items() if roles}
 
 
-def _token(authorization: str) -> str:
+def _bearer_token(authorization: str) -> str:
     scheme, _, token = authorization.partition(" ")
     return token.strip() if scheme.lower() == "bearer" else ""
 
 
-def _listed(names: str) -> set[str]:
+def _split_names(names: str) -> set[str]:
     return {name.strip() for name in names.split(",") if name.strip()}
 
 

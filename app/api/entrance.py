@@ -18,17 +18,17 @@ from tondo.app.api.callers import Callers
 from tondo.app.api.console.sessions import (
     COOKIE,
     Sessions,
-    refuse_other_sites,
+    check_same_origin,
 )
 from tondo.app.api.refusals import Refusals
 from tondo.serving.refusals import UNKNOWN, Refusal
-from tondo.serving.web.access import refuse_other_names
+from tondo.serving.web.access import require_local_host
 
-LARGEST_BODY = 32 * 1024 * 1024
-MAX_BUFFERED_BYTES = 16 * LARGEST_BODY
-REFUSED = 1008
+MAX_BODY_BYTES = 32 * 1024 * 1024
+MAX_BUFFERED_BYTES = 16 * MAX_BODY_BYTES
+WS_POLICY_VIOLATION = 1008
 """The WebSocket close code for unauthorized callers."""
-_ASKING = 8
+_MAX_SIGN_ON_THREADS = 8
 """The maximum number of threads that can wait for the identity provider."""
 
 Scope = MutableMapping[str, Any]
@@ -38,7 +38,7 @@ Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
-class Entrance:
+class AuthMiddleware:
     """Authenticates callers for the routes and the audit log, and limits request sizes.
 
     ``error_handler`` converts an error to a response. ``public_paths`` need no authentication.
@@ -58,7 +58,7 @@ class Entrance:
         self._sessions = sessions
         self._error_handler = error_handler
         self._public_paths = public_paths
-        self._sign_on_limiter = CapacityLimiter(_ASKING)
+        self._sign_on_limiter = CapacityLimiter(_MAX_SIGN_ON_THREADS)
         self.held = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -75,11 +75,11 @@ class Entrance:
                 caller.set(replace(who, project=request.headers.get(PROJECT_HEADER, "")))
         except Exception as error:
             if scope["type"] == "websocket":
-                await send({"type": "websocket.close", "code": REFUSED})
+                await send({"type": "websocket.close", "code": WS_POLICY_VIOLATION})
             else:
                 await self._error_handler(Request(scope), error)(scope, receive, send)
             return
-        body = _Body(self, receive)
+        body = _LimitedBody(self, receive)
         try:
             await self._app(scope, body.receive, send)
         finally:
@@ -87,13 +87,13 @@ class Entrance:
 
     def _authorization(self, request: HTTPConnection) -> str:
         """Returns the request's or its session's Authorization header. Raises Forbidden."""
-        if self._callers.are_not_asked:
-            refuse_other_names(request.headers.get("host", "").encode() or b"no host")
+        if self._callers.is_auth_disabled:
+            require_local_host(request.headers.get("host", "").encode() or b"no host")
         header = request.headers.get("authorization", "")
         if header.lower().startswith("bearer "):
             return header
         # Browsers let every site open a WebSocket, which has no method.
-        refuse_other_sites(request.scope.get("method", "POST"), request.headers)
+        check_same_origin(request.scope.get("method", "POST"), request.headers)
         return self._sessions.authorization(request.cookies.get(COOKIE, "")) or header
 
     async def _identify(self, authorization: str) -> Identity:
@@ -112,9 +112,9 @@ async def _send_and_record(request: HTTPConnection, send: Send, message: Message
     """Sends a message, and audits rejected WebSockets and sign-ins, which raise no error."""
     refusals: Refusals = request.app.state.refusals
     path, who = request.scope["path"], caller.get()
-    if message["type"] == "websocket.close" and message.get("code") == REFUSED:
+    if message["type"] == "websocket.close" and message.get("code") == WS_POLICY_VIOLATION:
         if who is None:
-            actor = refusals.stranger(request.headers.get("authorization", ""))
+            actor = refusals.unauthenticated_actor(request.headers.get("authorization", ""))
             refusals.add(Refusal(actor, "API", path, "WebSocket: Unauthorized"))
         elif not who.may(Role.VIEWER, EVERYWHERE):
             refusals.add(Refusal(who.name, "API", path, "WebSocket: Not Found"))
@@ -124,10 +124,10 @@ async def _send_and_record(request: HTTPConnection, send: Send, message: Message
     await send(message)
 
 
-class _Body:
+class _LimitedBody:
     """Receives a request body, enforcing the per-request and total size limits."""
 
-    def __init__(self, entrance: Entrance, receive: Receive) -> None:
+    def __init__(self, entrance: AuthMiddleware, receive: Receive) -> None:
         self._entrance, self._receive = entrance, receive
         self.size = 0
 
@@ -137,7 +137,7 @@ class _Body:
         size = len(message.get("body", b""))
         self.size += size
         self._entrance.held += size
-        if self.size > LARGEST_BODY:
+        if self.size > MAX_BODY_BYTES:
             raise HTTPException(413)
         if self._entrance.held > MAX_BUFFERED_BYTES:
             raise HTTPException(503)

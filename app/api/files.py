@@ -11,9 +11,9 @@ from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import FileResponse
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.work import Desk
+from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.results import UploadedFile, UploadedSize, WorkState
@@ -24,28 +24,34 @@ _POLL_S = 0.25
 
 @routes.add("POST", "/files", Role.VIEWER, Scope.CHOSEN)
 async def send(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     request: Request,
     name: Annotated[str, Query(description="File name; the extension sets the file type.")],
 ) -> UploadedFile:
     """Starts a file upload with the request body, and returns the file's id."""
     body = await request.body()
-    return {"file": await run_in_threadpool(_desk(platform.home).receive, who.name, name, body)}
+    return {
+        "file": await run_in_threadpool(_work_store(platform.home).receive, who.name, name, body)
+    }
 
 
 @routes.add("PATCH", "/files/{file}", Role.VIEWER, Scope.CHOSEN)
 async def send_more(
-    platform: Installed, who: Caller, request: Request, file: str, at: Annotated[int, Query(ge=0)]
+    platform: PlatformDep, who: Caller, request: Request, file: str, at: Annotated[int, Query(ge=0)]
 ) -> UploadedSize:
     """Appends the request body to an uploaded file at byte offset ``at``."""
     body = await request.body()
-    return {"bytes": await run_in_threadpool(_desk(platform.home).extend, who.name, file, at, body)}
+    return {
+        "bytes": await run_in_threadpool(
+            _work_store(platform.home).extend, who.name, file, at, body
+        )
+    }
 
 
 @routes.add("POST", "/folders", Role.VIEWER, Scope.CHOSEN)
 def send_folder(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     root: Annotated[str, Query(description="The folder's relative path.")],
 ) -> UploadedFile:
@@ -53,12 +59,12 @@ def send_folder(
 
     Subfolders named `key=value` become columns.
     """
-    return {"file": _desk(platform.home).receive_folder(who.name, root)}
+    return {"file": _work_store(platform.home).receive_folder(who.name, root)}
 
 
 @routes.add("PATCH", "/folders/{file}", Role.VIEWER, Scope.CHOSEN)
 async def send_to_folder(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     request: Request,
     file: str,
@@ -66,19 +72,19 @@ async def send_to_folder(
     at: Annotated[int, Query(ge=0)] = 0,
 ) -> UploadedSize:
     """Appends the request body to a file in an uploaded folder at byte offset ``at``."""
-    body, extend = await request.body(), _desk(platform.home).extend_folder
+    body, extend = await request.body(), _work_store(platform.home).extend_folder
     return {"bytes": await run_in_threadpool(extend, who.name, file, path, at, body)}
 
 
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)
-def receive(platform: Installed, who: Caller, file: str) -> FileResponse:
+def receive(platform: PlatformDep, who: Caller, file: str) -> FileResponse:
     """Downloads an uploaded file, or the output of background work."""
-    return FileResponse(_desk(platform.home).file(who.name, file))
+    return FileResponse(_work_store(platform.home).file(who.name, file))
 
 
 @routes.add("GET", "/work/{work}", Role.VIEWER, Scope.CHOSEN)
 async def result(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     work: str,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for completion.")] = 0,
@@ -92,5 +98,5 @@ async def result(
         await asyncio.sleep(_POLL_S)
 
 
-def _desk(home: Home) -> Desk:
-    return Desk(home.work)
+def _work_store(home: Home) -> OperationStore:
+    return OperationStore(home.work)

@@ -16,7 +16,7 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.jobs.ray_jobs import CHORES, chosen_id
 from tondo.app.runs.service.request import job_of
 
-_LIST = "List the jobs: ray job list"
+_LIST_HINT = "List the jobs: ray job list"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class JobIds:
         else:
             matches = self._visible(id, self.who.roles)
         if not matches:
-            raise NotFound(f'Job "{name}" not found', _LIST)
+            raise NotFound(f'Job "{name}" not found', _LIST_HINT)
         if len(matches) > 1 and not self.who.may(Role.VIEWER, EVERYWHERE):
             hint = f"Use one of these ids: {', '.join(job.full_id for job in matches)}"
             raise BadInput(f'several of your projects have a job "{name}"', hint)
@@ -68,7 +68,7 @@ class JobIds:
         is_reserved = id.startswith(tuple(f"{kind}-" for kind in CHORES))
         return f"{id}@{project}" if is_reserved or self.fetch(id) else id
 
-    def listed(self, jobs: Iterable[Job]) -> list[tuple[str, Job]]:
+    def list_visible(self, jobs: Iterable[Job]) -> list[tuple[str, Job]]:
         """Returns the jobs visible to the caller, each with an id that ``find`` accepts."""
         visible = [job for job in jobs if self.who.may(Role.VIEWER, job.project)]
         if self.who.may(Role.VIEWER, EVERYWHERE):

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.installation.compose import Platform
 
 
-def page_of(
+def list_resource_page(
     platform: Platform, who: Identity, *kinds: str, limit: int, after: str = "", named: str = ""
-) -> tuple[list[Stored], str]:
+) -> tuple[list[StoredResource], str]:
     """Returns a page of visible resources after the address ``after``; see ``Catalog.page``.
 
     Also returns the cursor for the next page, which is "" on the last page.
     """
-    resources = list[Stored]()
+    resources = list[StoredResource]()
     with platform.catalog() as catalog:
         while len(resources) <= limit:
             batch = catalog.page(*kinds, limit=limit + 1, after=after, named=named)

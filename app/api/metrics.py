@@ -8,16 +8,16 @@ from tondo.app.access.roles import Role
 from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.results.platform import RecentMetricSeries
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.times import written
+from tondo.app.times import format_time
 
 routes = Routes("Observations")
 
 
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN)
 def metrics(
-    request: Request, platform: Installed, who: Caller
+    request: Request, platform: PlatformDep, who: Caller
 ) -> dict[str, list[RecentMetricSeries]]:
     """Returns the platform's metrics for the last three hours, at one-minute resolution.
 
@@ -26,7 +26,10 @@ def metrics(
     recent: RecentMetrics = request.app.state.metrics
     return {
         name: [
-            {"labels": line.labels, "points": [(written(at), value) for at, value in line.points]}
+            {
+                "labels": line.labels,
+                "points": [(format_time(at), value) for at, value in line.points],
+            }
             for line in lines
         ]
         for name, lines in visible_lines(recent, platform, who, recent.names).items()

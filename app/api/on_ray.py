@@ -19,11 +19,11 @@ from tondo.app.api.entrance import App, Receive, Scope, Send
 from tondo.app.api.problems import PREFIX
 from tondo.app.api.readiness import await_route
 from tondo.app.api.recent_metrics import RecentMetrics
-from tondo.app.backup.service.standby import at_home
+from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.diagnostics.service.status import API
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.other_nodes import home_placement
 from tondo.features.system.clock import Clock
 from tondo.features.system.ray_internals import listen_on_own_address
 
@@ -38,7 +38,7 @@ _ON_DEMAND: Mapping[str, Any] = {
 _log = logging.getLogger("tondo.api")
 
 
-class WholePath:
+class FullPathMiddleware:
     """ASGI middleware that restores the route prefix that Serve strips."""
 
     def __init__(self, app: App) -> None:
@@ -54,9 +54,9 @@ class ApiReplica:
 
     def __init__(self, home: str) -> None:
         listen_on_own_address()
-        platform = at_home(home)
+        platform = open_primary_platform(home)
         app = build_app(platform)
-        self._app = WholePath(app)
+        self._app = FullPathMiddleware(app)
         read = partial(_read_metrics, app.state.metrics, platform.clock)
         threading.Thread(target=read, name="tondo:metrics", daemon=True).start()
 
@@ -70,13 +70,13 @@ def _read_metrics(recent: RecentMetrics, clock: Clock) -> None:
     never = threading.Event()
     while True:  # the first reading is the baseline, so it must not wait
         try:
-            recent.add(_exported(), clock.now())
+            recent.add(_scrape_nodes(), clock.now())
         except Exception as error:  # e.g. a node has just left; the next scrape may succeed
             _log.info("failed to scrape metrics: %s", error)
         never.wait(_INTERVAL_S)
 
 
-def _exported() -> Iterator[str]:
+def _scrape_nodes() -> Iterator[str]:
     for node in ray.nodes():
         if node["Alive"]:
             url = f"http://{node['NodeManagerAddress']}:{node['MetricsExportPort']}/metrics"
@@ -95,7 +95,7 @@ def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
         max_ongoing_requests=1_000,  # most of them wait for changes
         max_queued_requests=1_000,
         max_surge_percent=100,  # the new version is ready before the old one stops
-        ray_actor_options={"num_cpus": 0, **beside(Home(Path(cluster.home)))},
+        ray_actor_options={"num_cpus": 0, **home_placement(Home(Path(cluster.home)))},
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(ApiReplica))

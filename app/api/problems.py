@@ -14,14 +14,14 @@ from starlette.exceptions import HTTPException
 
 from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Role, caller
-from tondo.app.api.console.rendering import HOME, page
+from tondo.app.api.console.rendering import CONSOLE_PATH, page
 from tondo.app.api.console.sessions import COOKIE
-from tondo.app.api.entrance import LARGEST_BODY
+from tondo.app.api.entrance import MAX_BODY_BYTES
 from tondo.app.api.refusals import Refusals
 from tondo.app.errors import AppError, BadInput, NotFound, TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import REFUSED, outcome_of, reason_for
 from tondo.app.installation.audit_log.record import is_recorded
-from tondo.app.operations.permissions import without_names
+from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.operations.project_lookup import SUBJECTS
 from tondo.features.system.boundary import WrappedError
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
@@ -32,12 +32,12 @@ PREFIX = "/api"
 _log = logging.getLogger("tondo.api")
 
 
-def refused(request: Request, error: Exception) -> Response:
+def handle_request_error(request: Request, error: Exception) -> Response:
     """Converts an error to a problem details response or a console error page."""
     request_id = request.headers.get("x-request-id", "")[:128] or uuid4().hex
     if isinstance(error, WrappedError) and isinstance(error.__cause__, Exception):
         error = error.__cause__  # its details belong in the log, not in the response
-    public_error = _told(request, error)
+    public_error = _translate_error(request, error)
     _record(request, error, public_error)
     if not isinstance(public_error, TondoError):
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
@@ -45,8 +45,8 @@ def refused(request: Request, error: Exception) -> Response:
         if who is None or not who.may(Role.OPERATOR, EVERYWHERE):  # only operators can read logs
             hint = f"Ask an operator to look up the request id {request_id} in the log."
             public_error = TondoError(message_of(public_error)[0], hint)
-    if request.url.path.startswith(HOME):
-        return _page_of(public_error, request, request_id)
+    if request.url.path.startswith(CONSOLE_PATH):
+        return _error_page(public_error, request, request_id)
     status, body = problem_of(public_error, request_id)
     headers = {name.decode(): value.decode() for name, value in headers_of(public_error)}
     headers["x-request-id"] = request_id
@@ -60,7 +60,7 @@ def _record(request: Request, error: Exception, public_error: Exception) -> None
         return
     refusals: Refusals = request.app.state.refusals
     path, identity = request.scope["path"], caller.get()
-    interface = "console" if path.startswith(HOME) else "API"
+    interface = "console" if path.startswith(CONSOLE_PATH) else "API"
     if identity is not None:
         actor = identity.name
     else:
@@ -69,7 +69,7 @@ def _record(request: Request, error: Exception, public_error: Exception) -> None
         is_page = interface == "console" and request.method == "GET"
         if is_page and not authorization and isinstance(error, Unauthorized):
             return  # the browser is only asked to sign in
-        actor = refusals.stranger(authorization)
+        actor = refusals.unauthenticated_actor(authorization)
     summary = f"{request.method}: {status_of(public_error)[1]}"
     refusals.add(Refusal(actor, interface, path, summary, reason_for(public_error), is_denied))
 
@@ -86,24 +86,24 @@ def _is_change(request: Request) -> bool:
     return endpoint is not None and not is_read and getattr(endpoint, "changes", True)
 
 
-def _page_of(error: Exception, request: Request, request_id: str) -> Response:
+def _error_page(error: Exception, request: Request, request_id: str) -> Response:
     """Renders an error page, or redirects unauthenticated users to the sign-in page."""
     if isinstance(error, Unauthorized) and request.method == "GET":
         next_path = quote(f"{request.url.path}?{request.url.query}".rstrip("?"))
-        return RedirectResponse(f"{HOME}/sign-in?next={next_path}", 303)
+        return RedirectResponse(f"{CONSOLE_PATH}/sign-in?next={next_path}", 303)
     (status, title), (detail, hint) = status_of(error), message_of(error)
     context = {"title": title, "detail": detail, "hint": hint}
     return page("problem", caller.get(), status, **context, request=request_id)
 
 
-def _told(request: Request, error: Exception) -> Exception:
+def _translate_error(request: Request, error: Exception) -> Exception:
     """Translates framework errors to Tondo errors."""
     if isinstance(error, RequestValidationError):
-        return _invalid(error)
+        return _validation_error(error)
     if isinstance(error, HTTPException):
         path = request.url.path
         if error.status_code == 413:
-            return TooLarge("the request is too large", f"Send at most {LARGEST_BODY:,} bytes.")
+            return TooLarge("the request is too large", f"Send at most {MAX_BODY_BYTES:,} bytes.")
         if error.status_code == 503:
             return Unavailable("too many uploads are in progress", "Try again later.")
         if error.status_code == 405:
@@ -117,10 +117,10 @@ def _told(request: Request, error: Exception) -> Exception:
         return BadInput(f"the request cannot be read: {error.detail}", "Send it as JSON.")
     if isinstance(error, ValidationError):  # from a console form
         return BadInput(str(error.errors()[0]["msg"]), "Use the buttons on the page.")
-    return in_own_terms(error)
+    return sanitize_error(error)
 
 
-def in_own_terms(error: Exception) -> Exception:
+def sanitize_error(error: Exception) -> Exception:
     """Adapts an error to the caller, removing names from projects they can't access."""
     if isinstance(error, OverflowError | UnicodeError):
         message = f"the request has a value that cannot be stored: {error}"
@@ -128,7 +128,7 @@ def in_own_terms(error: Exception) -> Exception:
     if isinstance(error, TondoError) and (who := caller.get()) is not None:
         error.hint = hint_for(who, error.hint)
     if isinstance(error, TondoError) and not _sees_all():
-        error.what, error.hint = without_names(error.what), without_names(error.hint)
+        error.what, error.hint = strip_suggestions(error.what), strip_suggestions(error.hint)
     return BadInput(error.what, error.hint) if isinstance(error, AppError) else error
 
 
@@ -137,7 +137,7 @@ def _sees_all() -> bool:
     return identity is not None and identity.may(Role.VIEWER, EVERYWHERE)
 
 
-def _invalid(error: RequestValidationError) -> BadInput:
+def _validation_error(error: RequestValidationError) -> BadInput:
     detail = error.errors()[0]
     location = ".".join(str(part) for part in detail["loc"][1:]) or "the body"
     return BadInput(f"{location}: {detail['msg']}", f"See {PREFIX}/v1/openapi.json.")

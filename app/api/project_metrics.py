@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.api.recent_metrics import Line, RecentMetrics
+from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.installation.compose import Platform
@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 
 def visible_lines(
     recent: RecentMetrics, platform: Platform, who: Identity, metrics: Collection[str], by: int = 0
-) -> dict[str, list[Line]]:
+) -> dict[str, list[MetricLine]]:
     """Returns the metric series visible to the caller; see ``RecentMetrics.lines`` for ``by``.
 
     Members see their own streams and gateway costs. The other metrics aggregate all projects, so

@@ -20,7 +20,7 @@ from fastapi.concurrency import run_in_threadpool
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
-from tondo.app.api.entrance import REFUSED
+from tondo.app.api.entrance import WS_POLICY_VIOLATION
 from tondo.app.api.job_ids import Job, JobIds
 from tondo.app.api.results.ray_jobs import (
     DeletedRayJob,
@@ -30,10 +30,10 @@ from tondo.app.api.results.ray_jobs import (
     StoppedRayJob,
     SubmittedRayJob,
 )
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.errors import BadInput, TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import FAILED
-from tondo.app.installation.audit_log.record import on_record
+from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs import ray_jobs
@@ -45,16 +45,16 @@ from tondo.app.installation.jobs.submitters import (
     variables_for,
 )
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import of_caller, refuse_without
-from tondo.app.operations.project_lookup import families_in
-from tondo.app.runs.service.sent_code import refuse_code
-from tondo.app.runs.service.training_quota import admitting_job
+from tondo.app.operations.permissions import require_role, scope_to_caller
+from tondo.app.operations.project_lookup import projects_by_family
+from tondo.app.runs.service.sent_code import authorize_code_upload
+from tondo.app.runs.service.training_quota import job_admission
 
 routes = Routes("Ray jobs")
 _NAME = r"^\w[\w.-]*$"
 _SCRIPT = re.compile(r"(?<=\s)(-m [\w.]+|[\w./-]+\.(py|sh))(?=\s|$)")
 _KIND = "Job"
-_OWN_PYTHON = ("conda", "container", "image_uri", "py_executable")
+_CUSTOM_PYTHON_FIELDS = ("conda", "container", "image_uri", "py_executable")
 _UV_RUN = re.compile(r"\buv run\b")
 Name = Annotated[str, Path(pattern=_NAME)]
 JobName = Annotated[str, Path(pattern=r"^\w[\w.-]*(@[\w.-]+)?$")]
@@ -80,39 +80,39 @@ class NewJob(BaseModel):
 
 
 @routes.add("GET", "/version", Role.VIEWER, Scope.CHOSEN, result=RayVersion)
-def version(platform: Installed, who: Caller) -> Response:
+def version(platform: PlatformDep, who: Caller) -> Response:
     """Returns the cluster's Ray version."""
-    return _answer(platform, "GET", "version")
+    return _forward(platform, "GET", "version")
 
 
 @routes.add(
     "GET", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
 )
-def find_package(platform: Installed, who: Caller, protocol: Name, package: Name) -> Response:
+def find_package(platform: PlatformDep, who: Caller, protocol: Name, package: Name) -> Response:
     """Checks whether a job's package has already been uploaded."""
-    refuse_code(platform.settings, who, None)
-    return _answer(platform, "GET", f"packages/{protocol}/{package}")
+    authorize_code_upload(platform.settings, who, None)
+    return _forward(platform, "GET", f"packages/{protocol}/{package}")
 
 
 @routes.add(
     "PUT", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
 )
 async def send_package(
-    platform: Installed, who: Caller, request: Request, protocol: Name, package: Name
+    platform: PlatformDep, who: Caller, request: Request, protocol: Name, package: Name
 ) -> Response:
     """Uploads a job's package as an archive."""
-    refuse_code(platform.settings, who, None)
+    authorize_code_upload(platform.settings, who, None)
     path, body = f"packages/{protocol}/{package}", await request.body()
 
     def upload() -> Response:
-        with on_record(platform, _KIND, package, "upload"):
-            return _change(platform, f"upload {package}", "PUT", path, body)
+        with audit_attempt(platform, _KIND, package, "upload"):
+            return _forward_change(platform, f"upload {package}", "PUT", path, body)
 
     return await run_in_threadpool(upload)
 
 
 @routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN, result=SubmittedRayJob)
-def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> Response:
+def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -> Response:
     """Submits a job to the ``project`` in its metadata, or to the caller's only project."""
     metadata = {k: v for k, v in (request.metadata or {}).items() if k not in ray_jobs.RESERVED}
     project = _project_for(platform, who, metadata.get(ray_jobs.PROJECT, ""))
@@ -120,16 +120,16 @@ def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> 
     if parent := who.job if isinstance(who, Delegate) else "":
         metadata[ray_jobs.PARENT] = parent
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
-    attempt = on_record(platform, _KIND, id, "submit", _program(request.entrypoint))
-    with attempt, admitting_job(platform, project, parent):  # its lock also keeps the id free
+    attempt = audit_attempt(platform, _KIND, id, "submit", _program(request.entrypoint))
+    with attempt, job_admission(platform, project, parent):  # its lock also keeps the id free
         ray_id = _ids(platform, who).for_new_job(id, project)
         submitter = submitter_for(platform, who, project)
         identity = variables_for(submitter and replace(submitter, job=ray_id, host=http.url.netloc))
         job = _with_identity(request.model_dump(exclude_none=True), identity)
         body = orjson.dumps(job | {"submission_id": ray_id, "metadata": metadata})
-        response = _change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
+        response = _forward_change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
     return Response(
-        _as_chosen(bytes(response.body).decode(), ray_id), media_type=response.media_type
+        _restore_job_id(bytes(response.body).decode(), ray_id), media_type=response.media_type
     )
 
 
@@ -137,7 +137,9 @@ def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[
     """Adds the submitter's identity variables to a job, preserving addresses it sets itself."""
     environment = _without_identity(job.get("runtime_env"))
     variables = {**identity, **environment.get("env_vars", {})}
-    has_own_python = any(map(environment.get, _OWN_PYTHON)) or _UV_RUN.search(job["entrypoint"])
+    has_own_python = any(map(environment.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN.search(
+        job["entrypoint"]
+    )
     if has_own_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
         # Ray could not import our module there, and its state API would fail with the job client.
         del variables[JOBS_VARIABLE]
@@ -160,26 +162,28 @@ def _program(entrypoint: str) -> str:
 
 
 @routes.add("GET", "/jobs/", Role.VIEWER, Scope.CHOSEN)
-def list_jobs(platform: Installed, who: Caller) -> list[RayJobDetails]:
+def list_jobs(platform: PlatformDep, who: Caller) -> list[RayJobDetails]:
     """Lists the jobs in projects that the caller can access."""
-    families = families_in(platform)
-    details: list[RayJobDetails] = orjson.loads(_answer(platform, "GET", "jobs/").body)
-    jobs = (Job(data["submission_id"] or "", data, _home(data, families)) for data in details)
-    return [_shown(who, job, name) for name, job in _ids(platform, who).listed(jobs)]
+    families = projects_by_family(platform)
+    details: list[RayJobDetails] = orjson.loads(_forward(platform, "GET", "jobs/").body)
+    jobs = (
+        Job(data["submission_id"] or "", data, _job_project(data, families)) for data in details
+    )
+    return [_job_details(who, job, name) for name, job in _ids(platform, who).list_visible(jobs)]
 
 
 @routes.add("GET", "/jobs/{job}", Role.VIEWER, Scope.CHOSEN)
-def show_job(platform: Installed, who: Caller, job: JobName) -> RayJobDetails:
+def show_job(platform: PlatformDep, who: Caller, job: JobName) -> RayJobDetails:
     """Returns a job's details, including its status and any failure reason."""
-    return _shown(who, _ids(platform, who).find(job), job)
+    return _job_details(who, _ids(platform, who).find(job), job)
 
 
 @routes.add("GET", "/jobs/{job}/logs", Role.VIEWER, Scope.CHOSEN, result=RayJobLogs)
-def logs(platform: Installed, who: Caller, job: JobName) -> Response:
+def logs(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Returns a job's logs."""
     ray_id = _ids(platform, who).find(job).ray_id
-    response = _answer(platform, "GET", f"jobs/{ray_id}/logs")
-    text = _as_chosen(bytes(response.body).decode(), ray_id)
+    response = _forward(platform, "GET", f"jobs/{ray_id}/logs")
+    text = _restore_job_id(bytes(response.body).decode(), ray_id)
     return Response(text, response.status_code, media_type=response.media_type)
 
 
@@ -192,20 +196,20 @@ async def follow(socket: WebSocket, job: str) -> None:
         ray_id = (await run_in_threadpool(_ids(platform, who).find, job)).ray_id
         client = await run_in_threadpool(ray_jobs.client, _cluster(platform))
     except TondoError:
-        await socket.close(REFUSED)
+        await socket.close(WS_POLICY_VIOLATION)
         return
     await socket.accept()
     async for lines in client.tail_job_logs(ray_id):
-        await socket.send_text(_as_chosen(lines, ray_id))
+        await socket.send_text(_restore_job_id(lines, ray_id))
     await socket.close()
 
 
 @routes.add("POST", "/jobs/{job}/stop", Role.DEVELOPER, Scope.CHOSEN, result=StoppedRayJob)
-def stop(platform: Installed, who: Caller, job: JobName) -> Response:
+def stop(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Stops a job."""
-    ray_id = _to_end(platform, who, job)
-    with on_record(platform, _KIND, job, "stop") as attempt:
-        response = _change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
+    ray_id = _authorize_change(platform, who, job)
+    with audit_attempt(platform, _KIND, job, "stop") as attempt:
+        response = _forward_change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
         result: StoppedRayJob = orjson.loads(response.body)
         if result.get("stopped") is False:
             attempt.outcome, attempt.reason = FAILED, "the job had already ended"
@@ -213,35 +217,35 @@ def stop(platform: Installed, who: Caller, job: JobName) -> Response:
 
 
 @routes.add("DELETE", "/jobs/{job}", Role.DEVELOPER, Scope.CHOSEN, result=DeletedRayJob)
-def delete(platform: Installed, who: Caller, job: JobName) -> Response:
+def delete(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Deletes a finished job's record."""
-    ray_id = _to_end(platform, who, job)
-    with on_record(platform, _KIND, job, "delete"):
-        return _change(platform, f"delete {job}", "DELETE", f"jobs/{ray_id}", ray_id=ray_id)
+    ray_id = _authorize_change(platform, who, job)
+    with audit_attempt(platform, _KIND, job, "delete"):
+        return _forward_change(platform, f"delete {job}", "DELETE", f"jobs/{ray_id}", ray_id=ray_id)
 
 
-def _to_end(platform: Platform, who: Identity, name: str) -> str:
+def _authorize_change(platform: Platform, who: Identity, name: str) -> str:
     """Checks that the caller can stop or delete a job, and returns its Ray id.
 
     Jobs without a project require the operator role.
     """
     job = _ids(platform, who).find(name)
-    refuse_without(who, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE)
+    require_role(who, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE)
     return job.ray_id
 
 
-def _change(
+def _forward_change(
     platform: Platform, change: str, method: str, path: str, body: bytes = b"", ray_id: str = ""
 ) -> Response:
     """Forwards a write request to Ray. Raises BadInput if Ray rejects it."""
-    response = _answer(platform, method, path, body)
+    response = _forward(platform, method, path, body)
     if response.status_code != 200:
-        reason = _as_chosen(bytes(response.body).decode().strip().rpartition("\n")[2], ray_id)
+        reason = _restore_job_id(bytes(response.body).decode().strip().rpartition("\n")[2], ray_id)
         raise BadInput(f"Ray failed to {change}: {reason}", "List the jobs: ray job list")
     return response
 
 
-def _as_chosen(text: str, ray_id: str) -> str:
+def _restore_job_id(text: str, ray_id: str) -> str:
     """Replaces the Ray id in ``text`` with the id that the submitter chose."""
     return text.replace(ray_id, ray_jobs.chosen_id(ray_id))
 
@@ -252,11 +256,11 @@ def _project_for(platform: Platform, who: Identity, requested_project: str) -> s
     Raises BadInput if the project is ambiguous, Forbidden if the caller cannot run code in it, and
     NotFound if it does not exist.
     """
-    project = requested_project or of_caller(platform, who).project
+    project = requested_project or scope_to_caller(platform, who).project
     if not project and not who.may(Role.OPERATOR, EVERYWHERE):
         hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT}": "NAME"}}'."""
         raise BadInput("the job does not specify a project", hint)
-    refuse_code(platform.settings, who, project or EVERYWHERE)
+    authorize_code_upload(platform.settings, who, project or EVERYWHERE)
     if project:
         with platform.catalog() as catalog:
             catalog.get("Project", project)
@@ -265,25 +269,25 @@ def _project_for(platform: Platform, who: Identity, requested_project: str) -> s
 
 def _ids(platform: Platform, who: Identity) -> JobIds:
     def fetch(ray_id: str) -> Job | None:
-        response = _answer(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
+        response = _forward(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
         if response.status_code == 404:
             return None
         if response.status_code != 200:
             message = f"Ray's dashboard returned status {response.status_code}"
             raise Unavailable(message, "Try again, or run: tondo status")
         data: RayJobDetails = orjson.loads(response.body)
-        return Job(ray_id, data, _home(data, families_in(platform)))
+        return Job(ray_id, data, _job_project(data, projects_by_family(platform)))
 
     return JobIds(who, fetch)
 
 
-def _home(job: RayJobDetails, families: Mapping[str, str]) -> str:
+def _job_project(job: RayJobDetails, families: Mapping[str, str]) -> str:
     """Returns a job's project, or "" for platform and operator jobs."""
     metadata = job["metadata"] or {}
     return metadata.get(ray_jobs.PROJECT) or families.get(metadata.get("model", ""), "")
 
 
-def _shown(who: Identity, job: Job, name: str) -> RayJobDetails:
+def _job_details(who: Identity, job: Job, name: str) -> RayJobDetails:
     """Returns a job's details. Only owners see its environment, which may contain secrets."""
     data, is_owner = job.data.copy(), who.may(Role.OWNER, job.project)
     data["runtime_env"] = _without_identity(data.get("runtime_env")) if is_owner else {}
@@ -295,7 +299,7 @@ def _shown(who: Identity, job: Job, name: str) -> RayJobDetails:
     return data
 
 
-def _answer(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
+def _forward(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
     """Forwards a request to Ray's dashboard and returns the response."""
     status, content, kind = ray_jobs.ask(_cluster(platform), method, f"/api/{path}", body)
     return Response(content, status, media_type=kind)

@@ -12,19 +12,19 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tondo.features.durations import HOUR, MINUTE, SECOND
 
-KEPT = 3 * HOUR
+RETENTION = 3 * HOUR
 STEP = MINUTE
 PREFIX = "ray_"
 """The prefix that Ray adds to every metric name."""
-SHARES = {"median": 0.5, "p99": 0.99}
+QUANTILES = {"median": 0.5, "p99": 0.99}
 """The quantiles computed for each histogram, by name."""
 Labels = tuple[str, ...]
-Raw = tuple[str, frozenset[tuple[str, str]]]
+SeriesKey = tuple[str, frozenset[tuple[str, str]]]
 _MS, _TOTAL = "_ms", "_total"
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class MetricLine:
     """One series: its labels, and its value in each minute (UTC µs)."""
 
     labels: Labels
@@ -42,7 +42,7 @@ class RecentMetrics:
         self._label_names = label_names
         self.names = tuple(label_names)
         self._lock = threading.Lock()
-        self._last_samples: dict[Raw, tuple[float, int]] = {}
+        self._last_samples: dict[SeriesKey, tuple[float, int]] = {}
         self._has_baseline = False
         self._steps: dict[int, dict[str, dict[Labels, float]]] = {}
 
@@ -67,12 +67,12 @@ class RecentMetrics:
                 key = sample.name, frozenset(sample.labels.items())
                 increase = self._increase(key, sample.value, now, is_first)
                 values[(*labels, sample.labels["le"]) if name.endswith(_MS) else labels] += increase
-            self._steps = {at: each for at, each in self._steps.items() if at > now - KEPT}
+            self._steps = {at: each for at, each in self._steps.items() if at > now - RETENTION}
             self._last_samples = {
-                key: last for key, last in self._last_samples.items() if last[1] > now - KEPT
+                key: last for key, last in self._last_samples.items() if last[1] > now - RETENTION
             }
 
-    def lines(self, name: str, now: int, by: int = 0) -> list[Line]:
+    def lines(self, name: str, now: int, by: int = 0) -> list[MetricLine]:
         """Returns a metric's series up to the last complete minute.
 
         Histograms are reduced to quantiles, grouped by their first ``by`` labels.
@@ -90,9 +90,9 @@ class RecentMetrics:
             scale = STEP / SECOND if name.endswith(_TOTAL) else 1.0
             for labels, value in values.items():
                 series[labels].append((at, value / scale))
-        return [Line(labels, tuple(points)) for labels, points in sorted(series.items())]
+        return [MetricLine(labels, tuple(points)) for labels, points in sorted(series.items())]
 
-    def _increase(self, raw: Raw, value: float, now: int, is_first: bool) -> float:
+    def _increase(self, raw: SeriesKey, value: float, now: int, is_first: bool) -> float:
         """Returns a counter's increase. New and reset counters count from zero."""
         last, _ = self._last_samples.get(raw, (value if is_first else 0.0, 0))
         self._last_samples[raw] = value, now
@@ -108,7 +108,7 @@ def _quantiles(buckets: Mapping[Labels, float], by: int) -> dict[Labels, float]:
         (*labels, name): quantile(sorted(counts.items()), fraction)
         for labels, counts in groups.items()
         if max(counts.values()) > 0
-        for name, fraction in SHARES.items()
+        for name, fraction in QUANTILES.items()
     }
 
 

@@ -21,7 +21,7 @@ class Refusals:
         """Counts one request."""
         self._buffer.add(refusal)
 
-    def stranger(self, authorization: str) -> str:
+    def unauthenticated_actor(self, authorization: str) -> str:
         """Returns the actor for an unauthenticated request: an expired key or ``unknown``."""
         return self._keys.actor(authorization.encode(errors="replace"))
 

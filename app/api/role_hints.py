@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Identity
 from tondo.app.installation.settings import Settings
-from tondo.app.runs.service.sent_code import refuse_code
+from tondo.app.runs.service.sent_code import authorize_code_upload
 from tondo.serving.errors import Forbidden
 
 _SENDS_CODE = {
@@ -15,10 +15,12 @@ _SENDS_CODE = {
 _MAY_SEND_CODE = {("POST", "/runs"), ("POST", "/families/{family}/imports")}
 
 
-def explain(settings: Settings, who: Identity, route: tuple[str, str], error: Forbidden) -> None:
+def add_role_hint(
+    settings: Settings, who: Identity, route: tuple[str, str], error: Forbidden
+) -> None:
     """Adds the required role to a Forbidden error's hint, or raises a more specific error."""
     if route in _SENDS_CODE:
-        refuse_code(settings, who, None)
+        authorize_code_upload(settings, who, None)
     elif route in _MAY_SEND_CODE:
         is_for_owners = settings.training.sent_code == "on"
         actions = "Sending code or promoting" if is_for_owners else "Promoting"

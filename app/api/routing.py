@@ -16,7 +16,7 @@ from fastapi import APIRouter, Depends, Query, Request, Response
 from fastapi.responses import HTMLResponse
 
 from tondo.app.access.roles import Identity, Role, caller
-from tondo.app.api.role_hints import explain
+from tondo.app.api.role_hints import add_role_hint
 from tondo.app.catalog.names import STORED
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import (
@@ -27,14 +27,14 @@ from tondo.app.operations.declaring import (
     is_body,
 )
 from tondo.app.operations.results import StartedWork
-from tondo.app.operations.worker import begin
+from tondo.app.operations.worker import start_operation
 from tondo.serving.errors import Forbidden
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)
-class Needs:
+class RouteAccess:
     """The role and scope that a route requires."""
 
     role: Role
@@ -47,7 +47,7 @@ class Needs:
         try:
             path.update(check_caller(platform, who, self.role, self.scope, path))
         except Forbidden as error:
-            explain(platform.settings, who, self.route, error)
+            add_role_hint(platform.settings, who, self.route, error)
             raise
 
 
@@ -60,7 +60,7 @@ class Routes(APIRouter):
 
     def __init__(self, tag: str) -> None:
         super().__init__(tags=[tag])
-        self.needs: dict[tuple[str, str], Needs] = {}
+        self.needs: dict[tuple[str, str], RouteAccess] = {}
         self.results: dict[tuple[str, str], Any] = {}
 
     def add(
@@ -77,7 +77,7 @@ class Routes(APIRouter):
 
         ``result`` is the type of the JSON in a ``Response`` that the handler builds itself.
         """
-        needs = self.needs[method, path] = Needs(role, scope, (method, path))
+        needs = self.needs[method, path] = RouteAccess(role, scope, (method, path))
 
         def register(handler: Handler) -> Handler:
             extensions = {"x-role": role.word, "x-scope": scope.name.lower()}
@@ -132,14 +132,16 @@ def _handler(operation: AnyOperation) -> Callable[..., Any]:
     """Wraps an operation in a FastAPI handler with a matching signature."""
 
     def handler(platform: Platform, who: Identity, **arguments: Any) -> Any:
-        return begin(platform, who, operation, **arguments)
+        return start_operation(platform, who, operation, **arguments)
 
-    dependencies = {"platform": Installed, "who": Caller}
+    dependencies = {"platform": PlatformDep, "who": Caller}
     parameters = [
         Parameter(n, Parameter.KEYWORD_ONLY, annotation=kind) for n, kind in dependencies.items()
     ]
-    parameters += [_routed(part, operation.path) for part in operation.parts.values()]
-    return_type = StartedWork if operation.takes_long else operation.signature.return_annotation
+    parameters += [_route_parameter(part, operation.path) for part in operation.parts.values()]
+    return_type = (
+        StartedWork if operation.is_long_running else operation.signature.return_annotation
+    )
     handler.__name__, handler.__doc__ = operation.name, operation.function.__doc__
     signature = Signature(parameters, return_annotation=return_type)
     handler.__signature__ = signature  # type: ignore[attr-defined]
@@ -147,7 +149,7 @@ def _handler(operation: AnyOperation) -> Callable[..., Any]:
     return handler
 
 
-def _routed(parameter: Parameter, path: str) -> Parameter:
+def _route_parameter(parameter: Parameter, path: str) -> Parameter:
     """Marks a parameter as a query parameter unless it comes from the path or body."""
     annotation = parameter.annotation
     if not is_body(annotation) and f"{{{parameter.name}}}" not in path:
@@ -170,11 +172,11 @@ async def _caller() -> Identity:
     return _identity()
 
 
-async def _installed(request: Request) -> Platform:
+async def _get_platform(request: Request) -> Platform:
     return replace(_platform(request), project=STORED)
 
 
-Installed = Annotated[Platform, Depends(_installed)]
+PlatformDep = Annotated[Platform, Depends(_get_platform)]
 """The FastAPI dependency that provides the platform."""
 Caller = Annotated[Identity, Depends(_caller)]
 """The FastAPI dependency that provides the authenticated caller."""

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, since_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing
 from tondo.features.system.lazy import lazy_module
 
@@ -17,7 +17,7 @@ else:
     operations = lazy_module("tondo.app.audit.operations")
 
 
-class AuditMethods(Calls):
+class AuditMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for the audit log."""
 
     def audit(

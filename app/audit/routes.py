@@ -10,15 +10,15 @@ from fastapi import Query
 from fastapi.concurrency import run_in_threadpool
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.audit.results import ChangeFeedPage, WatchedChange
 from tondo.app.audit.service.log import START, changes_since
-from tondo.app.audit.service.visibility import as_seen_by
+from tondo.app.audit.service.visibility import redact_entry
 from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import visible
-from tondo.app.operations.project_lookup import homes_in
+from tondo.app.operations.permissions import filter_visible
+from tondo.app.operations.project_lookup import subject_project_lookup
 
 routes = Routes("Administration")
 _POLL_S = 0.5
@@ -26,7 +26,7 @@ _POLL_S = 0.5
 
 @routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN)
 async def changes(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     since: Annotated[str, Query(description="A token, `start` or `now`.")] = START,
     limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
@@ -49,9 +49,9 @@ def _changes(platform: Platform, who: Identity, since: str, limit: int) -> Chang
         page["changes"] = [row for row in page["changes"] if not _is_refusal(row)]
     if not page["changes"] or who.may(Role.VIEWER, EVERYWHERE):
         return page
-    project_of = homes_in(platform)
-    rows = visible(page["changes"], who, lambda row: project_of(row["subject"]))
-    return {**page, "changes": [as_seen_by(who, row) for row in rows]}
+    project_of = subject_project_lookup(platform)
+    rows = filter_visible(page["changes"], who, lambda row: project_of(row["subject"]))
+    return {**page, "changes": [redact_entry(who, row) for row in rows]}
 
 
 def _is_refusal(row: WatchedChange) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -15,7 +15,7 @@ else:
     operations = lazy_module("tondo.app.automation.operations")
 
 
-class AutomationMethods(Calls):
+class AutomationMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for schedules."""
 
     def backfill(

@@ -6,8 +6,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
-from tondo.app.terminal.output import Columns, Output, OutputOption, brief, confirm, show_list
+from tondo.app.client.session import current_client
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    confirm,
+    format_short_time,
+    show_list,
+)
 
 if TYPE_CHECKING:
     from tondo.app.automation.results import ScheduleBackfillRun
@@ -25,14 +32,14 @@ def backfill(
 
     Each run's rolling split ends at its scheduled time. Existing versions are skipped.
     """
-    plan = here().backfill(schedule, span, dry_run=True)
+    plan = current_client().backfill(schedule, span, dry_run=True)
     times = plan["times"]
     if not yes:
-        time_range = f"{brief(times[0])} to {brief(times[-1])}"
+        time_range = f"{format_short_time(times[0])} to {format_short_time(times[-1])}"
         confirm(f"Train {plan['family']} {len(times)} times, for {time_range}?")
-    rows = here().backfill(schedule, span)["runs"]
+    rows = current_client().backfill(schedule, span)["runs"]
     columns: Columns[ScheduleBackfillRun] = {
-        "UNTIL": lambda row: brief(row["until"]),
+        "UNTIL": lambda row: format_short_time(row["until"]),
         "VERSION": lambda row: row["version"],
         "RUN": lambda row: row["run"],
         "WHY": lambda row: row["why"],

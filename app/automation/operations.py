@@ -12,8 +12,8 @@ from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
-from tondo.app.times import read_span, written
-from tondo.features.system.progress import Advance
+from tondo.app.times import format_time, read_span
+from tondo.features.system.progress import ProgressCallback
 
 
 class Backfill(BaseModel):
@@ -27,11 +27,11 @@ class Backfill(BaseModel):
 
 @operation("POST", "/schedules/{schedule}/backfill", Role.OWNER)
 def backfill(
-    platform: Platform, schedule: str, request: Backfill, advance: Advance
+    platform: Platform, schedule: str, request: Backfill, advance: ProgressCallback
 ) -> ScheduleBackfillResult:
     """Trains a model for each past occurrence of a schedule, in order."""
     with usage():
         plan = plan_backfill(platform, schedule, read_span(request.span))
-    times = [written(moment) for moment in plan.times]
+    times = [format_time(moment) for moment in plan.times]
     runs = [] if request.dry_run else [plan.train(moment, advance) for moment in plan.times]
     return {"family": plan.spec.family, "times": times, "runs": runs}

@@ -13,8 +13,8 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    brief,
-    counted,
+    format_count,
+    format_short_time,
     note,
     say,
     show_list,
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from tondo.app.backup.results import LostChange
 
 
-class Where(StrEnum):
+class TransferTarget(StrEnum):
     """The destination of a transfer."""
 
     servers = "servers"
@@ -45,19 +45,19 @@ def backup(
     Files that are unchanged since the folder's last backup take no extra space.
     """
     from tondo.app.backup.service.making import back_up, existing_home
-    from tondo.app.backup.service.stored import back_up_to, is_stored, on_disk
-    from tondo.app.installation.audit_log.record import PLATFORM, on_record
+    from tondo.app.backup.service.stored import back_up_to_storage, is_storage_url, to_local_path
+    from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
 
     existing_home(platform())
-    location = _recorded_place(folder)
-    attempt = on_record(platform(), PLATFORM, "backup", "back up", location, required=False)
+    location = _absolute_location(folder)
+    attempt = audit_attempt(platform(), PLATFORM, "backup", "back up", location, required=False)
     with attempt, progress("backup", in_logs=True) as advance:
-        if is_stored(folder):
-            result = back_up_to(platform(), folder, keep, advance)
+        if is_storage_url(folder):
+            result = back_up_to_storage(platform(), folder, keep, advance)
         else:
-            result = back_up(platform(), on_disk(folder), keep, advance)
+            result = back_up(platform(), to_local_path(folder), keep, advance)
     size = f"{result.bytes / 1e6:,.1f} MB, {result.new_bytes / 1e6:,.1f} MB of them new"
-    say(f"{result.place}: {counted(result.files, 'file')}, {size}")
+    say(f"{result.place}: {format_count(result.files, 'file')}, {size}")
     for location in result.elsewhere:
         note(f"not in the backup: {location}")
     for problem in result.damaged:
@@ -77,29 +77,29 @@ def restore(
     The current home is renamed, not deleted.
     """
     from tondo.app.backup.service.restored_audit import carry_over
-    from tondo.app.backup.service.restoring import backup_places, failed_restore_on_record
+    from tondo.app.backup.service.restoring import audit_failed_restore, backup_locations
     from tondo.app.backup.service.restoring import restore as bring_back
-    from tondo.app.backup.service.stored import fetched, is_stored, on_disk
-    from tondo.app.installation.audit_log.record import PLATFORM, put_on_record
+    from tondo.app.backup.service.stored import download_backup, is_storage_url, to_local_path
+    from tondo.app.installation.audit_log.record import PLATFORM, record_change
 
     with progress("restore", in_logs=True) as advance, ExitStack() as stack:
-        stack.enter_context(failed_restore_on_record(platform(), place))
-        folder = on_disk(place)
-        if is_stored(place):
-            folder = stack.enter_context(fetched(platform(), place, advance))
+        stack.enter_context(audit_failed_restore(platform(), place))
+        folder = to_local_path(place)
+        if is_storage_url(place):
+            folder = stack.enter_context(download_backup(platform(), place, advance))
         locations: list[str] = []
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
-            locations = backup_places(platform())
+            locations = backup_locations(platform())
         result = bring_back(platform(), folder, advance, carry_over)
-    put_on_record(platform(), PLATFORM, "backup", "restore", _recorded_place(place))
+    record_change(platform(), PLATFORM, "backup", "restore", _absolute_location(place))
     # The restored audit log does not list later backups, which erasures must still find.
-    for location in sorted({*locations} - {*backup_places(platform())}):
-        put_on_record(platform(), PLATFORM, "backup", "remember", location)
+    for location in sorted({*locations} - {*backup_locations(platform())}):
+        record_change(platform(), PLATFORM, "backup", "remember", location)
     columns: Columns[LostChange] = {
         "NOT IN THE BACKUP": lambda row: row["what"],
         "NAME": lambda row: row["name"],
         "CHANGE": lambda row: row["change"],
-        "AT": lambda row: brief(row["at"]),
+        "AT": lambda row: format_short_time(row["at"]),
     }
     show_list(result.lost, columns, output, none="No changes after the backup are known.")
     note(f"the home is as it was at {result.record.at}; next: tondo up")
@@ -109,24 +109,24 @@ def restore(
         note(f"not in the backup: {external}")
 
 
-def _recorded_place(location: str) -> str:
+def _absolute_location(location: str) -> str:
     """Makes a backup location absolute, so that erasures can find it from any directory."""
-    from tondo.app.backup.service.stored import is_stored, on_disk
+    from tondo.app.backup.service.stored import is_storage_url, to_local_path
 
-    is_relative = not is_stored(location) and not on_disk(location).is_absolute()
-    return str(on_disk(location).absolute()) if is_relative else location
+    is_relative = not is_storage_url(location) and not to_local_path(location).is_absolute()
+    return str(to_local_path(location).absolute()) if is_relative else location
 
 
 def transfer(
-    where: Annotated[Where, typer.Argument(help="Where to move the data.")],
+    where: Annotated[TransferTarget, typer.Argument(help="Where to move the data.")],
 ) -> None:
     """Move tables, models and resources to the servers in the settings, or back to the home."""
     from tondo.app.backup.service.transfer import transfer as move
-    from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+    from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
 
-    attempt = failure_on_record(platform(), PLATFORM, "state", "transfer", f"to {where}")
+    attempt = audit_failures(platform(), PLATFORM, "state", "transfer", f"to {where}")
     with attempt, progress("transfer", in_logs=True) as advance:
-        archive = move(platform(), advance, back=where is Where.home)
+        archive = move(platform(), advance, back=where is TransferTarget.home)
     if archive is None:
         note("next: remove state.url and storage.url from the settings")
     else:

@@ -9,23 +9,23 @@ from typing import Any
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.features.durations import MILLISECOND, is_duration
-from tondo.features.values.checks import how_to_write, is_round_in_another_unit, lacks_unit
+from tondo.features.values.checks import duration_hint, is_round_in_another_unit, lacks_unit
 from tondo.features.values.yaml_text import Unquoted
 
 _DURATION = re.compile(r"[0-9]+(µs|ms|s|min|h|d)")
 _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 
 
-def doubtful_numbers(
+def bare_number_warnings(
     spec: Any, readable: Any, path: tuple[str | int, ...] = ()
 ) -> Iterator[tuple[tuple[str | int, ...], str]]:
     """Yields the path and a warning for each valid duration that has no unit."""
     if isinstance(spec, Mapping) and isinstance(readable, Mapping):
         for name, value in spec.items():
-            yield from doubtful_numbers(value, readable.get(name), (*path, name))
+            yield from bare_number_warnings(value, readable.get(name), (*path, name))
     elif isinstance(spec, list) and isinstance(readable, list):
         for index, (value, text) in enumerate(zip(spec, readable, strict=False)):
-            yield from doubtful_numbers(value, text, (*path, index))
+            yield from bare_number_warnings(value, text, (*path, index))
     elif _DURATION.fullmatch(str(readable)):
         number = spec.meaning if isinstance(spec, Unquoted) else spec
         if isinstance(number, int | float) and number and number is not True:
@@ -35,7 +35,7 @@ def doubtful_numbers(
 def _bare_number_warning(number: int, readable: str) -> str:
     reason = "because a bare number means microseconds"
     if is_round_in_another_unit(number):
-        return f"is only {readable}, {reason}. {how_to_write(number, as_text=True)}"
+        return f"is only {readable}, {reason}. {duration_hint(number, as_text=True)}"
     return f"is {readable}, {reason}. Add the unit: {readable}, {number}ms or {number}s."
 
 
@@ -55,7 +55,7 @@ def check_bare_numbers(path: str, spec: Any, readable: Any) -> None:
         if _DURATION.fullmatch(readable) and (0 < number < MILLISECOND or lacks_unit(number)):
             raise BadInput(
                 f"{path}: {number} has no unit, and as microseconds it is only {readable}",
-                how_to_write(number, as_text=True),
+                duration_hint(number, as_text=True),
             )
         if _TIME.fullmatch(readable):
             check_microseconds(number)

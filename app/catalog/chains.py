@@ -19,7 +19,7 @@ def chains_in(resources: Iterable[Resource]) -> Mapping[str, Resource]:
     return {each.spec["model"] or each.name: each for each in chains}
 
 
-def homes_of_logs(resources: Collection[Resource]) -> dict[str, str]:
+def prediction_log_projects(resources: Collection[Resource]) -> dict[str, str]:
     """Maps each model family and chain to the project that owns its prediction log."""
     projects = {each.name: each.project for each in resources if each.kind == "ModelFamily"}
     return projects | {name: chain.project for name, chain in chains_in(resources).items()}

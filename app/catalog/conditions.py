@@ -21,7 +21,7 @@ Facts = Mapping[str, Any]
 """Values by name. A ``defaultdict`` accepts any name; other mappings reject unknown names."""
 Choices = Mapping[str, Collection[str]]
 """The values that a name can have, if they are known."""
-LONGEST = 500
+MAX_CONDITION_LENGTH = 500
 """Maximum length of a condition in characters, which also bounds its depth and its numbers."""
 _COMPARISONS: Mapping[type[ast.cmpop], Callable[[Any, Any], bool]] = {
     ast.Eq: operator.eq,
@@ -37,7 +37,7 @@ _ARITHMETIC: Mapping[type[ast.operator], Callable[[float, float], float]] = {
     ast.Mult: operator.mul,
     ast.Div: operator.truediv,
 }
-_NUMBER, _TEXT, _TRUTH, _GROUP = "a number", "a string", "true or false", "a group"
+_NUMBER, _TEXT, _BOOLEAN, _GROUP = "a number", "a string", "true or false", "a group"
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,12 +50,12 @@ class Outcome:
     @property
     def text(self) -> str:
         """The values, formatted for display."""
-        return ", ".join(f"{name} is {_shown(value)}" for name, value in self.values.items())
+        return ", ".join(f"{name} is {_format_value(value)}" for name, value in self.values.items())
 
 
 def evaluate(condition: str, facts: Facts, choices: Choices = MappingProxyType({})) -> Outcome:
     """Evaluates a condition. Raises BadInput if it is invalid."""
-    evaluator = _Computed(facts, choices)
+    evaluator = _Evaluator(facts, choices)
     try:
         holds = evaluator.truth(ast.parse(condition.strip(), mode="eval").body)
     except (SyntaxError, ValueError) as error:
@@ -68,17 +68,21 @@ def evaluate(condition: str, facts: Facts, choices: Choices = MappingProxyType({
 
 def check(condition: str, examples: Facts, choices: Choices) -> None:
     """Raises BadInput if the condition is too long or cannot be evaluated on the example facts."""
-    if len(condition) > LONGEST:
-        raise BadInput(f"the condition has {len(condition)} characters; the limit is {LONGEST}")
+    if len(condition) > MAX_CONDITION_LENGTH:
+        raise BadInput(
+            f"the condition has {len(condition)} characters; the limit is {MAX_CONDITION_LENGTH}"
+        )
     evaluate(condition, examples, choices)
 
 
-_COMPARED = "Use < <= > >= == != between values, or in before a list: family in ['a.b', 'a.c']."
+_COMPARISON_HINT = (
+    "Use < <= > >= == != between values, or in before a list: family in ['a.b', 'a.c']."
+)
 _EXAMPLE = "For example: metrics.auc > 0.7 and metrics.auc > champion.metrics.auc."
 
 
 @dataclass(frozen=True, slots=True)
-class _Computed:
+class _Evaluator:
     """Evaluates a condition's syntax tree. None represents a missing value."""
 
     facts: Facts
@@ -91,32 +95,34 @@ class _Computed:
         is_group = isinstance(value, Mapping) and not isinstance(value, defaultdict)
         if isinstance(node, ast.Name) and (value is None or is_group):
             return value is not None
-        return self._of(_TRUTH, node, value)  # type: ignore[no-any-return]
+        return self._require_type(_BOOLEAN, node, value)  # type: ignore[no-any-return]
 
     def _value(self, node: ast.expr) -> Any:
         match node:
             case ast.Constant(value=bool() | int() | float() | str() as value):
                 return value
             case ast.Name() | ast.Attribute() | ast.Subscript(slice=ast.Constant(value=str())):
-                return self._named(node)
+                return self._resolve_name(node)
             case ast.BoolOp(op=op, values=parts):
-                return _joined([self.truth(part) for part in parts], isinstance(op, ast.Or))
+                return _combine([self.truth(part) for part in parts], isinstance(op, ast.Or))
             case ast.UnaryOp(op=ast.Not(), operand=part):
                 holds = self.truth(part)
                 return None if holds is None else not holds
             case ast.UnaryOp(op=ast.USub(), operand=part):
-                number = self._of(_NUMBER, part, self._value(part))
+                number = self._require_type(_NUMBER, part, self._value(part))
                 return None if number is None else -number
             case ast.BinOp(left=left, op=op, right=right) if type(op) in _ARITHMETIC:
-                pair = [self._of(_NUMBER, part, self._value(part)) for part in (left, right)]
-                return None if None in pair else _result(op, *pair)
+                pair = [
+                    self._require_type(_NUMBER, part, self._value(part)) for part in (left, right)
+                ]
+                return None if None in pair else _apply_arithmetic(op, *pair)
             case ast.Compare(left=left, ops=ops, comparators=others):
                 sides = zip([left, *others], ops, others, strict=False)
-                return _joined([self._compared(*each) for each in sides], False)
+                return _combine([self._evaluate_comparison(*each) for each in sides], False)
         allowed = "Use names, numbers, strings, and, or, not, in, < <= > >= == != and + - * /."
         raise BadInput(f"{ast.unparse(node)!r} is not allowed in a condition", allowed)
 
-    def _named(self, node: ast.expr) -> Any:
+    def _resolve_name(self, node: ast.expr) -> Any:
         """The value of a name such as ``champion.metrics.auc`` or ``labels["my-label"]``."""
         value = self._lookup(node)
         if not isinstance(value, Mapping):
@@ -133,21 +139,23 @@ class _Computed:
                 return _member(self._lookup(whole), name, ast.unparse(node))
         raise BadInput(f"{ast.unparse(node)!r} has no attributes", _EXAMPLE)
 
-    def _compared(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
-        left_value = self._single(left)
+    def _evaluate_comparison(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
+        left_value = self._scalar(left)
         if isinstance(op, ast.In | ast.NotIn) and isinstance(right, ast.List | ast.Tuple):
-            others = [self._beside(left, left_value, each) for each in right.elts]
-            is_in = _joined([_compare(operator.eq, left_value, other) for other in others], True)
+            others = [self._right_operand(left, left_value, each) for each in right.elts]
+            is_in = _combine([_compare(operator.eq, left_value, other) for other in others], True)
             return is_in if is_in is None else is_in == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
-            raise BadInput(f"{ast.unparse(right)!r} cannot be compared this way", _COMPARED)
-        return _compare(_COMPARISONS[type(op)], left_value, self._beside(left, left_value, right))
+            raise BadInput(f"{ast.unparse(right)!r} cannot be compared this way", _COMPARISON_HINT)
+        return _compare(
+            _COMPARISONS[type(op)], left_value, self._right_operand(left, left_value, right)
+        )
 
-    def _beside(self, left: ast.expr, left_value: Any, right: ast.expr) -> Any:
+    def _right_operand(self, left: ast.expr, left_value: Any, right: ast.expr) -> Any:
         """Evaluates the right operand and checks that it is compatible with the left."""
-        right_value = self._single(right)
+        right_value = self._scalar(right)
         if left_value is not None:
-            self._of(_kind(left_value), right, right_value)
+            self._require_type(_kind(left_value), right, right_value)
         for node, opposite in ((left, right), (right, left)):
             allowed = self.choices.get(ast.unparse(node))
             if allowed and isinstance(opposite, ast.Constant) and opposite.value not in allowed:
@@ -155,7 +163,7 @@ class _Computed:
                 raise BadInput(message, did_you_mean(str(opposite.value), allowed, "values"))
         return right_value
 
-    def _single(self, node: ast.expr) -> Any:
+    def _scalar(self, node: ast.expr) -> Any:
         """Evaluates a node to a scalar. Raises BadInput for a group."""
         value = self._value(node)
         if isinstance(value, Mapping):
@@ -163,14 +171,14 @@ class _Computed:
             raise BadInput(message, f"Compare its values. {_EXAMPLE}")
         return value
 
-    def _of(self, kind: str, node: ast.expr, value: Any) -> Any:
+    def _require_type(self, kind: str, node: ast.expr, value: Any) -> Any:
         """Returns ``value`` after checking that it is None or has the expected type."""
         if value is None or _kind(value) == kind:
             return value
         raise BadInput(f"{ast.unparse(node)!r} is {_kind(value)}, but should be {kind}", _EXAMPLE)
 
 
-def _result(op: ast.operator, left: float, right: float) -> float | None:
+def _apply_arithmetic(op: ast.operator, left: float, right: float) -> float | None:
     """Applies an arithmetic operator. Returns None on errors such as division by zero."""
     try:
         return _ARITHMETIC[type(op)](left, right)
@@ -182,7 +190,7 @@ def _compare(compare: Callable[[Any, Any], bool], left: Any, right: Any) -> bool
     return None if left is None or right is None else compare(left, right)
 
 
-def _joined(parts: list[bool | None], is_or: bool) -> bool | None:
+def _combine(parts: list[bool | None], is_or: bool) -> bool | None:
     """Combines operands with ``or`` or ``and``, using three-valued logic."""
     if is_or in parts:
         return is_or
@@ -201,13 +209,13 @@ def _member(parent: Any, name: str, path: str) -> Any:
 
 def _kind(value: Any) -> str:
     if isinstance(value, bool):
-        return _TRUTH
+        return _BOOLEAN
     if isinstance(value, int | float):
         return _NUMBER
     return _TEXT if isinstance(value, str) else _GROUP
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if value is None:
         return "missing"
     return f"{value:.6g}" if isinstance(value, float) else repr(value)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
-from tondo.app.catalog.resources import DEFINITIONS, Resource, of_definition
+from tondo.app.catalog.resources import DEFINITIONS, Resource, resource_from_definition
 from tondo.app.errors import Conflict
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity, Source
@@ -22,12 +22,12 @@ from tondo.features.definitions.views import (
 Part = TypeVar("Part", Entity, Source, FeatureView, RequestView)
 
 
-def in_order(resources: Iterable[Resource]) -> list[Resource]:
+def sort_definitions(resources: Iterable[Resource]) -> list[Resource]:
     """The resources that are feature definitions, dependencies first."""
-    return sorted((r for r in resources if r.kind in DEFINITIONS), key=_place)
+    return sorted((r for r in resources if r.kind in DEFINITIONS), key=_dependency_order)
 
 
-def _place(resource: Resource) -> tuple[bool, int]:
+def _dependency_order(resource: Resource) -> tuple[bool, int]:
     """Sort key that puts joined sources and their readers after the views they join."""
     order = {"Entity": 0, "Source": 1, "FeatureView": 2, "RequestView": 3, "FeatureService": 4}
     definition, rank = resource.definition, order[resource.kind]
@@ -37,7 +37,7 @@ def _place(resource: Resource) -> tuple[bool, int]:
 
 def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
     """The feature definitions among resources, dependencies first."""
-    return [d for resource in in_order(resources) if (d := resource.definition) is not None]
+    return [d for resource in sort_definitions(resources) if (d := resource.definition) is not None]
 
 
 def library_of(resources: Iterable[Resource], replaced: Iterable[Resource] = ()) -> Library:
@@ -76,12 +76,12 @@ def with_current_parts(changed: Resource, others: Iterable[Resource]) -> list[Re
     current: dict[str, Definition] = {}
     resources = []
     rest = (resource for resource in others if resource.address != changed.address)
-    for resource in in_order([changed, *rest]):
+    for resource in sort_definitions([changed, *rest]):
         definition = resource.definition
         assert definition is not None
         updated = current[resource.address] = _with_parts(definition, current)
         if resource is changed or updated != definition:
-            resources.append(replace(resource, spec=of_definition(updated).spec))
+            resources.append(replace(resource, spec=resource_from_definition(updated).spec))
     return resources
 
 

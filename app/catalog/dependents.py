@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from tondo.app.catalog.chains import is_part_of
 from tondo.app.catalog.definitions import members_of
-from tondo.app.catalog.experiment_status import tries
+from tondo.app.catalog.experiment_status import is_experiment_on
 from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.served_models import falls_back_on
@@ -20,14 +20,14 @@ def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:
     return sorted(
         other.address
         for other in others
-        if resource.address in needs_of(other)
+        if resource.address in dependencies_of(other)
         or falls_back_on(other, resource)
-        or tries(other, resource)
+        or is_experiment_on(other, resource)
         or is_part_of(other, resource)
     )
 
 
-def needs_of(resource: Resource) -> set[str]:
+def dependencies_of(resource: Resource) -> set[str]:
     """Returns the addresses of a resource's direct dependencies."""
     if is_default_monitor(resource):
         return set()  # deleted together with its deployment
@@ -42,28 +42,28 @@ def needs_of(resource: Resource) -> set[str]:
         reads = (name for feature in definition.features.values() for name in feature.names())
         others = (read[1:] for read in reads if read.startswith("@") and ":" in read)
         return _views(other.partition(":")[0].partition("@")[0] for other in others)
-    reference = named_in(resource)
+    reference = referenced_resource(resource)
     return set() if reference is None or is_pattern(reference[1]) else {"/".join(reference)}
 
 
-def named_in(resource: Resource) -> tuple[str, str] | None:
+def referenced_resource(resource: Resource) -> tuple[str, str] | None:
     """Returns the kind and name (or name pattern) that a resource's spec refers to, if any."""
-    if resource.kind not in NAMED:
+    if resource.kind not in REFERENCE_FIELDS:
         return None
-    kind, field = naming_field(resource)
+    kind, field = reference_field(resource)
     return kind, str(resource.spec[field])
 
 
-def naming_field(resource: Resource) -> tuple[str, str]:
+def reference_field(resource: Resource) -> tuple[str, str]:
     """Returns the kind that a resource refers to and the spec field that holds the reference."""
     if resource.kind == "Rule" and resource.spec.get("when", DRIFT) != DRIFT:
         return "ModelFamily", "given"
     if resource.kind == "Schedule" and resource.spec.get("view"):
         return "FeatureView", "view"
-    return NAMED[resource.kind]
+    return REFERENCE_FIELDS[resource.kind]
 
 
-NAMED = {
+REFERENCE_FIELDS = {
     "Deployment": ("ModelFamily", "family"),
     "ModelFamily": ("FeatureService", "service"),
     "Monitor": ("ModelFamily", "family"),

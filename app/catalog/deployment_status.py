@@ -27,7 +27,7 @@ class Candidate:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class ValidationVerdict:
     """The result of validating a version before rollout.
 
     Attributes:
@@ -48,7 +48,7 @@ class Verdict:
 
 
 @dataclass(frozen=True, slots=True)
-class Slot:
+class ReplicaModelReport:
     """One replica's report on one model.
 
     ``evidence`` holds per-version observations while several versions are serving. ``generation``
@@ -70,13 +70,13 @@ class Slot:
         return self.ready and (self.version, self.digest) == (candidate.version, candidate.digest)
 
 
-Replica = Mapping[str, Slot]
+Replica = Mapping[str, ReplicaModelReport]
 Counts = Mapping[str, Mapping[str, int]]
 """Request counts by arm and outcome."""
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class RolloutProgress:
     """A deployment's rollout state, stored between control loop steps.
 
     Attributes:
@@ -98,7 +98,7 @@ class Progress:
     target: Candidate | None = None
     serving: Candidate | None = None
     previous: Candidate | None = None
-    verdict: Verdict | None = None
+    verdict: ValidationVerdict | None = None
     since: int = 0
     message: str = ""
     operator_message: str = ""
@@ -117,7 +117,7 @@ class Progress:
         return self.pushed is not None and not self.outage
 
     @property
-    def shown(self) -> str:
+    def display_phase(self) -> str:
         """The phase to display, which is Paused during a pause."""
         return PAUSED if self.paused else self.phase
 
@@ -142,14 +142,14 @@ class Progress:
         return self.phase == DEGRADED and self.target == self.serving
 
 
-def enter(
-    progress: Progress,
+def enter_phase(
+    progress: RolloutProgress,
     phase: str,
     now: int,
     message: str,
     hint: str = "",
     operator_message: str = "",
-) -> Progress:
+) -> RolloutProgress:
     """Returns ``progress`` in the given phase. The start time resets only if the phase changes."""
     since = progress.since if progress.phase == phase else now
     return replace(
@@ -163,9 +163,9 @@ def enter(
     )
 
 
-def status_of(progress: Progress, now: int, before: Status) -> Status:
+def status_of(progress: RolloutProgress, now: int, before: Status) -> Status:
     """The status to show, with the conditions Ready and Serving."""
-    phase = progress.shown
+    phase = progress.display_phase
     conditions = [
         Condition(
             "Ready",
@@ -175,10 +175,14 @@ def status_of(progress: Progress, now: int, before: Status) -> Status:
             progress.operator_message,
             progress.hint,
         ),
-        Condition("Serving", progress.is_serving, phase, _what_answers(progress)),
+        Condition("Serving", progress.is_serving, phase, _serving_message(progress)),
     ]
     if progress.apart:
-        conditions.append(Condition("Apart", progress.apart == APART, "Replicas", progress.apart))
+        conditions.append(
+            Condition(
+                "Apart", progress.apart == DEDICATED_REPLICAS_READY, "Replicas", progress.apart
+            )
+        )
     dated = [condition.since(before, now) for condition in conditions]
     old = before.condition("Serving")
     if progress.outage and old is not None and not old.status:
@@ -186,14 +190,14 @@ def status_of(progress: Progress, now: int, before: Status) -> Status:
     return Status(progress.generation, phase, tuple(dated), _detail(progress))
 
 
-def _what_answers(progress: Progress) -> str:
+def _serving_message(progress: RolloutProgress) -> str:
     if progress.outage:
         return f"{_OUTAGE}{progress.outage}"
     current = progress.serving or progress.pushed
     return f"version {current.version} answers" if current else "nothing answers"
 
 
-def _detail(progress: Progress) -> dict[str, Any]:
+def _detail(progress: RolloutProgress) -> dict[str, Any]:
     """Serializes the progress for the status detail."""
     is_timed = progress.stage >= 0 or (progress.phase == VALIDATING and progress.began)
     verdict = progress.verdict and asdict(progress.verdict)
@@ -219,20 +223,20 @@ def _detail(progress: Progress) -> dict[str, Any]:
     }
 
 
-def progress_of(status: Status) -> Progress:
+def progress_of(status: Status) -> RolloutProgress:
     """The progress stored in a status."""
     if not status.detail:
-        return Progress()
+        return RolloutProgress()
     ready, serving = status.condition("Ready"), status.condition("Serving")
     detail = status.detail
     verdict = detail.get("verdict")
-    return Progress(
+    return RolloutProgress(
         phase=detail.get("paused") or status.phase or PENDING,
         generation=status.observed_generation,
         target=_candidate(detail.get("target")),
         serving=_candidate(detail.get("serving")),
         previous=_candidate(detail.get("previous")),
-        verdict=Verdict(**verdict, transient="transient" in detail) if verdict else None,
+        verdict=ValidationVerdict(**verdict, transient="transient" in detail) if verdict else None,
         since=int(detail.get("since", 0)),
         message=ready.message if ready else "",
         operator_message=ready.operator_message if ready else "",
@@ -251,4 +255,4 @@ def _candidate(data: Mapping[str, Any] | None) -> Candidate | None:
     return Candidate(data["version"], data["digest"]) if data else None
 
 
-APART = "its own replicas answer"
+DEDICATED_REPLICAS_READY = "its own replicas answer"

@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.app.catalog.changes import UNCHANGED
 from tondo.app.catalog.default_slo import with_default_slo
-from tondo.app.catalog.feature_text import written
+from tondo.app.catalog.feature_text import format_feature
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
     FieldDifference,
@@ -89,40 +89,40 @@ def _fields_of(resource: Resource | None) -> dict[str, Any]:
     definition = resource.definition
     metadata = {"project": resource.project, "labels": resource.labels, "origin": resource.origin}
     if definition is not None:
-        content = _defined(definition)
+        content = _definition_fields(definition)
     else:
         metadata = {"owner": resource.owner, "description": resource.description, **metadata}
-        content = _flat("spec", readable_spec(resource.kind, resource.spec))
-    pairs = (*content, *_flat("metadata", metadata))
+        content = _flatten("spec", readable_spec(resource.kind, resource.spec))
+    pairs = (*content, *_flatten("metadata", metadata))
     return {name: value for name, value in pairs if value not in (None, "", [])}
 
 
-def _defined(definition: Definition) -> Iterator[tuple[str, Any]]:
+def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
     for part in fields(definition):
         value = getattr(definition, part.name)
         if part.name in _DURATIONS and value is not None:
             yield part.name, duration(value)
         elif part.name not in _DERIVED:
-            yield from _flat(part.name, value)
+            yield from _flatten(part.name, value)
 
 
-def _flat(path: str, value: Any) -> Iterator[tuple[str, Any]]:
+def _flatten(path: str, value: Any) -> Iterator[tuple[str, Any]]:
     """Flattens nested mappings into (dotted path, value) pairs."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
-            yield from _flat(f"{path}.{name}", inner)
+            yield from _flatten(f"{path}.{name}", inner)
     else:
-        yield path, _plain(value)
+        yield path, _display_value(value)
 
 
-def _plain(value: Any) -> Any:
+def _display_value(value: Any) -> Any:
     if isinstance(value, Aggregation | Expr):
-        return written(value)
+        return format_feature(value)
     if isinstance(value, ViewRole):
         keys = "".join(f", {key}={column}" for key, column in value.key.items())
         return f"{value.view.name} as {value.role}{keys}"
     if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
+        return [_display_value(item) for item in value]
     return getattr(value, "name", value)  # nested definitions are shown by name
 
 
@@ -146,16 +146,20 @@ def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
 
 def _lines_of(name: str, old: Any, new: Any) -> list[str]:
     if old is None or new is None:
-        return [f"{name}: {_shown(new)}" if old is None else f"{name}: {_shown(old)} -> (removed)"]
+        return [
+            f"{name}: {_format_value(new)}"
+            if old is None
+            else f"{name}: {_format_value(old)} -> (removed)"
+        ]
     if isinstance(old, list) and isinstance(new, list):
         items = [*(f"- {x}" for x in old if x not in new), *(f"+ {x}" for x in new if x not in old)]
         if items:
             return [f"{name}: {', '.join(items)}"]
-    line = f"{name}: {_shown(old)} -> {_shown(new)}"
+    line = f"{name}: {_format_value(old)} -> {_format_value(new)}"
     if len(line) <= _WIDTH and "\n" not in line:
         return [line]
-    return [f"{name}:", f"  - {_shown(old)}", f"  + {_shown(new)}"]
+    return [f"{name}:", f"  - {_format_value(old)}", f"  + {_format_value(new)}"]
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return ", ".join(map(str, value)) if isinstance(value, list) else str(value)

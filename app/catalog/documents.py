@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, cast
 
-from tondo.app.catalog.resources import API_VERSION, Condition, Resource, Status, Stored
+from tondo.app.catalog.resources import API_VERSION, Condition, Resource, Status, StoredResource
 from tondo.app.catalog.results import (
     ResourceCondition,
     ResourceDocument,
     ResourceStatus,
 )
-from tondo.app.times import written as iso_time
+from tondo.app.times import format_time as iso_time
 
 
-def document_of(stored: Stored) -> ResourceDocument:
+def document_of(stored: StoredResource) -> ResourceDocument:
     """A stored resource as ``tondo get -o json`` shows it."""
     resource = stored.resource
     return {

@@ -26,7 +26,7 @@ _ROWS = (
 
 
 @dataclass(frozen=True, slots=True)
-class Verified:
+class ChainVerification:
     """The result of verifying the audit log.
 
     ``events`` is the event count. ``since`` is the time (UTC µs) from which the hash chain protects
@@ -86,26 +86,26 @@ def upgrade(db: Connection, now: int) -> None:
     db.set_format_version(FORMAT)
 
 
-def verify(db: Connection) -> Verified:
+def verify(db: Connection) -> ChainVerification:
     """Verifies the hash chain and checks each resource against its last recorded digest.
 
     Raises DamagedData at the first event that was changed, removed or added.
     """
     if not _is_chained(db):
-        return Verified(db.execute("SELECT count(*) FROM events").fetchone()[0], None)
+        return ChainVerification(db.execute("SELECT count(*) FROM events").fetchone()[0], None)
     count = verify_chain(map(_entry, db.execute(f"{_ROWS} ORDER BY position")))
     last = db.execute("SELECT seq FROM sqlite_sequence WHERE name = 'events'").fetchone()
     if last is not None and last[0] != count:
-        raise DamagedData(f"the audit log ends after entry {count} of {last[0]}", _RESTORE)
-    recorded, stored = _recorded(db), _digests(db)
+        raise DamagedData(f"the audit log ends after entry {count} of {last[0]}", _RESTORE_HINT)
+    recorded, stored = _recorded_digests(db), _digests(db)
     for address in sorted(recorded.keys() | stored.keys()):
         if recorded.get(address) != stored.get(address):
-            raise DamagedData(f"{address} does not match the audit log", _RESTORE)
+            raise DamagedData(f"{address} does not match the audit log", _RESTORE_HINT)
     seal = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
-    return Verified(count, seal[0] or 0)
+    return ChainVerification(count, seal[0] or 0)
 
 
-_RESTORE = "Compare it with a backup."
+_RESTORE_HINT = "Compare it with a backup."
 
 
 def digest(resource: bytes) -> str:
@@ -113,7 +113,7 @@ def digest(resource: bytes) -> str:
     return hashlib.sha256(resource).hexdigest()
 
 
-def _recorded(db: Connection) -> dict[str, str]:
+def _recorded_digests(db: Connection) -> dict[str, str]:
     """Address → the digest of each resource according to the events."""
     digests: dict[str, str] = {}
     query = "SELECT kind || '/' || name, action, data FROM events"

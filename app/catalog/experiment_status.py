@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from tondo.app.catalog.deployment_status import Candidate
-from tondo.app.catalog.resources import Condition, Resource, Status, Stored
+from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.features.definitions.fingerprint import fingerprint_of
 
@@ -15,7 +15,7 @@ WAITING, REFUSED, RUNNING, STOPPED = "Waiting", "Refused", "Running", "Stopped"
 
 
 @dataclass(frozen=True, slots=True)
-class Course:
+class ExperimentState:
     """An experiment's state, stored between control loop steps. Times are UTC µs.
 
     Attributes:
@@ -41,38 +41,41 @@ class Course:
         return [(self.began, tuple(arm.share for arm in spec.arms)), *self.adapted]
 
 
-def stopped(state: Course, reason: str, now: int) -> Course:
+def mark_stopped(state: ExperimentState, reason: str, now: int) -> ExperimentState:
     """Marks the experiment as stopped, so that the current version serves all traffic."""
     ended = state.ended if state.phase == STOPPED else now
     return replace(state, phase=STOPPED, ended=ended, message=reason, hint="")
 
 
-def has_stopped(stored: Stored) -> bool:
+def has_stopped(stored: StoredResource) -> bool:
     """Whether this is an experiment that has ended."""
     return stored.resource.kind == "Experiment" and stored.status.phase == STOPPED
 
 
-def course_in(stored: Stored) -> Course:
+def current_experiment_state(stored: StoredResource) -> ExperimentState:
     """Returns an experiment's state, which resets if its assignment settings have changed."""
-    spec, state = ExperimentSpec.model_validate(stored.resource.spec), course_of(stored.status)
-    assigned = fingerprint_of(spec.model_dump(mode="json", include=_ASSIGNING))
+    spec, state = (
+        ExperimentSpec.model_validate(stored.resource.spec),
+        stored_experiment_state(stored.status),
+    )
+    assigned = fingerprint_of(spec.model_dump(mode="json", include=_ASSIGNMENT_FIELDS))
     if state.assigned and state.assigned != assigned:
-        state = Course()
+        state = ExperimentState()
     return replace(state, generation=stored.generation, assigned=assigned)
 
 
-_ASSIGNING = {"model", "arms", "by", "layer", "shadow", "start"}
+_ASSIGNMENT_FIELDS = {"model", "arms", "by", "layer", "shadow", "start"}
 """The settings that determine how units are assigned to versions."""
 
 
-def course_of(status: Status) -> Course:
+def stored_experiment_state(status: Status) -> ExperimentState:
     """Reads an experiment's state from its status."""
     if not status.phase:
-        return Course()
+        return ExperimentState()
     running, detail = status.condition(RUNNING), dict(status.detail)
     versions = tuple(Candidate(**each) for each in detail.pop("versions"))
     adapted = tuple((since, tuple(shares)) for since, shares in detail.pop("adapted", ()))
-    return Course(
+    return ExperimentState(
         status.phase,
         status.observed_generation,
         versions,
@@ -83,7 +86,7 @@ def course_of(status: Status) -> Course:
     )
 
 
-def status_of_course(state: Course, before: Status, now: int) -> Status:
+def to_experiment_status(state: ExperimentState, before: Status, now: int) -> Status:
     """Converts an experiment's state to a status with a Running condition."""
     phase = state.phase
     running = Condition(RUNNING, phase == RUNNING, phase, state.message, hint=state.hint)
@@ -98,7 +101,7 @@ def status_of_course(state: Course, before: Status, now: int) -> Status:
     return Status(state.generation, phase, (running.since(before, now),), detail)
 
 
-def tries(other: Resource, resource: Resource) -> bool:
+def is_experiment_on(other: Resource, resource: Resource) -> bool:
     """Whether ``other`` is an experiment on the model that the deployment ``resource`` serves."""
     if (other.kind, resource.kind) != ("Experiment", "Deployment"):
         return False

@@ -16,7 +16,7 @@ from tondo.features.language.expressions import (
 )
 
 
-def written(feature: Aggregation | Expr) -> str:
+def format_feature(feature: Aggregation | Expr) -> str:
     """A feature's definition as one line of text."""
     if isinstance(feature, Expr):
         return _expression(feature)

@@ -7,13 +7,13 @@ from dataclasses import replace
 from typing import cast
 
 from tondo.app.catalog.differences import differences
-from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.results import (
     ResourceEvent,
 )
 from tondo.app.catalog.store import Catalog, Event
 from tondo.app.errors import NotFound
-from tondo.app.times import written
+from tondo.app.times import format_time
 
 CREATE, UPDATE, DELETE = "create", "update", "delete"
 CHANGES = (CREATE, UPDATE, DELETE)
@@ -29,7 +29,7 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
     after = None if stored is None else stored.resource
     for event in reversed(catalog.events(kind, name)):
         shared: ResourceEvent = {
-            "at": written(event.at),
+            "at": format_time(event.at),
             "action": event.action,
             "actor": event.actor,
             "generation": event.generation,
@@ -43,7 +43,9 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
     return history[::-1]
 
 
-def earlier(catalog: Catalog, kind: str, name: str, generation: int | None) -> tuple[int, Resource]:
+def earlier_generation(
+    catalog: Catalog, kind: str, name: str, generation: int | None
+) -> tuple[int, Resource]:
     """Returns an earlier generation's number and the resource with that generation's spec.
 
     Defaults to the previous generation, or to the last generation of a deleted resource. Raises
@@ -75,7 +77,9 @@ def earlier(catalog: Catalog, kind: str, name: str, generation: int | None) -> t
     return number, restored
 
 
-def _generations(events: Sequence[Event], current: Stored | None) -> dict[int, Resource | None]:
+def _generations(
+    events: Sequence[Event], current: StoredResource | None
+) -> dict[int, Resource | None]:
     """Returns each generation since the resource was last created; None if not retained."""
     generations: dict[int, Resource | None] = {}
     latest = 0

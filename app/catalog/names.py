@@ -37,7 +37,7 @@ from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
-from tondo.features.language.derivation import read_features, renamed_refs
+from tondo.features.language.derivation import read_features, rename_refs
 from tondo.features.values.naming import did_you_mean, short_name
 
 __all__ = [
@@ -96,7 +96,7 @@ class Names:
         stored = self.existing(project, space, name)
         return stored or self._allocator.allocate(project, space, name)
 
-    def of_chain(self, project: str, name: str) -> str:
+    def chain_name(self, project: str, name: str) -> str:
         """The stored public name of a chain, which also names its prediction log."""
         stored = self.existing(project, MODEL, name)
         chains = (each for each in self._resources if each.kind == "Chain")
@@ -203,7 +203,9 @@ def with_own_names(
     together = {(resource.project, *name) for resource in resources for name in names_of(resource)}
     accepted: set[tuple[str, str]] = set()
     if not names.visibility.is_complete:
-        accepted = {(resource.project, name) for resource in stored for name in _named_by(resource)}
+        accepted = {
+            (resource.project, name) for resource in stored for name in _referenced_names(resource)
+        }
         accepted |= {
             (resource.project, role) for resource in resources for role in _roles_in(resource)
         }
@@ -211,7 +213,7 @@ def with_own_names(
     renamed = {}
     # Sources come first, because experiments name their tables.
     for index, resource in sorted(enumerate(resources), key=lambda pair: pair[1].kind != "Source"):
-        renamed[index] = _Renaming(resource, names, together, accepted, tables).renamed()
+        renamed[index] = _ResourceRenamer(resource, names, together, accepted, tables).rename()
         if resource.kind == "Source":
             declared_table, stored_table = (
                 source.spec["definition"]["table"] for source in (resource, renamed[index])
@@ -220,7 +222,7 @@ def with_own_names(
     return [renamed[index] for index in range(len(resources))]
 
 
-def _named_by(resource: Resource) -> Iterator[str]:
+def _referenced_names(resource: Resource) -> Iterator[str]:
     """The names that the spec of a resource refers to."""
     yield from (resource.spec.get(field, "") for field in _REFERENCES.get(resource.kind, ()))
     yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
@@ -241,7 +243,7 @@ def _split_version(reference: str) -> tuple[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Renaming:
+class _ResourceRenamer:
     """Replaces the project-scoped names in a resource with stored names.
 
     ``together`` holds the (project, namespace, name) of everything in the same apply. ``accepted``
@@ -260,12 +262,12 @@ class _Renaming:
         """The project of the resource."""
         return self.resource.project
 
-    def renamed(self) -> Resource:
+    def rename(self) -> Resource:
         """The resource with stored names."""
         resource = self.resource
         if resource.kind in GLOBAL_KINDS:
             return resource
-        name = self._own(space_of(resource.kind), resource.name)
+        name = self._stored_name(space_of(resource.kind), resource.name)
         definition = resource.definition
         if definition is None:
             return replace(resource, name=name, spec=self._spec(name))
@@ -273,30 +275,30 @@ class _Renaming:
         spec = resource.spec if renamed == definition else {"definition": to_data(renamed)}
         return replace(resource, name=name, spec=spec)
 
-    def _own(self, space: str, name: str) -> str:
+    def _stored_name(self, space: str, name: str) -> str:
         return self.names.own(self.project, space, name)
 
-    def _shareable(self, space: str, name: str) -> str:
+    def _shared_name(self, space: str, name: str) -> str:
         """Resolves a table, stream or layer, which may be shared with any visible project."""
         if stored := self.names.existing(self.project, space, name):
             return stored
-        return name if self.names.is_visible(space, name) else self._own(space, name)
+        return name if self.names.is_visible(space, name) else self._stored_name(space, name)
 
-    def _meant(self, space: str, text: str) -> str:
+    def _resolve(self, space: str, text: str) -> str:
         """Resolves a reference to its stored name.
 
         A caller who cannot see all projects gets the same error for a hidden name as for an unused
         one. Accepting an unused name would tie the resource to the next project that uses it.
         """
         if (self.project, space, text) in self.together:
-            return self._own(space, text)
+            return self._stored_name(space, text)
         stored = self.names.meant(space, text, self.project)
         if self.names.visibility.is_complete or self.names.is_visible(space, stored):
             return stored
         if (self.project, text) in self.accepted:
             return stored
         if prefix_of(text) == prefix_for(self.project):
-            return self._own(space, text)
+            return self._stored_name(space, text)
         raise self._unknown(space, text)
 
     def _unknown(self, space: str, name: str) -> NotFound:
@@ -311,33 +313,33 @@ class _Renaming:
             if resource.kind == "Rule" and spec.get("when", DRIFT) != DRIFT:
                 space = "ModelFamily"
             if spec.get(field) and not is_pattern(spec[field]):
-                spec[field] = self._meant(space, spec[field])
+                spec[field] = self._resolve(space, spec[field])
         if resource.kind == "Chain":
-            spec["model"] = self.names.of_chain(self.project, spec["model"] or resource.name)
+            spec["model"] = self.names.chain_name(self.project, spec["model"] or resource.name)
             spec["parts"] = [
-                {**part, "model": self._meant(MODEL, part["model"])} for part in spec["parts"]
+                {**part, "model": self._resolve(MODEL, part["model"])} for part in spec["parts"]
             ]
         if resource.kind == "Deployment":
             spec["model"] = self._public_name(spec["model"], spec["family"])
             if fallback := spec["fallback"]["model"]:
-                spec["fallback"] = {**spec["fallback"], "model": self._meant(MODEL, fallback)}
+                spec["fallback"] = {**spec["fallback"], "model": self._resolve(MODEL, fallback)}
         if resource.kind == "Experiment":
             spec |= self._experiment(spec, stored_name)
         if spec.get("upstream"):
             references = map(_split_version, spec["upstream"])
-            spec["upstream"] = [self._meant("ModelFamily", f) + rest for f, rest in references]
+            spec["upstream"] = [self._resolve("ModelFamily", f) + rest for f, rest in references]
         return spec
 
     def _public_name(self, model: str, family: str) -> str:
         """The ``model`` of a deployment. It stays empty if the name of the family is available."""
-        stored = self._own(MODEL, model or family)
+        stored = self._stored_name(MODEL, model or family)
         return stored if model or stored != family else ""
 
     def _experiment(self, spec: Mapping[str, Any], stored_name: str) -> dict[str, Any]:
         """The fields of an experiment that name its layer and its tables."""
         fields: dict[str, Any] = {}
         layer = spec.get("layer") or stored_name
-        if (stored := self._shareable(LAYER, layer)) != layer:
+        if (stored := self._shared_name(LAYER, layer)) != layer:
             fields["layer"] = stored
         if "metrics" in spec:
             fields["metrics"] = [self._metric(metric) for metric in spec["metrics"]]
@@ -352,7 +354,7 @@ class _Renaming:
     def _definition(self, definition: Any) -> Any:
         """Returns a definition with stored names, including in nested definitions."""
         if isinstance(definition, Entity):
-            return replace(definition, name=self._defined("Entity", definition.name))
+            return replace(definition, name=self._definition_name("Entity", definition.name))
         if isinstance(definition, Source):
             return self._source(definition)
         if isinstance(definition, FeatureView):
@@ -361,7 +363,10 @@ class _Renaming:
                 self._definition(definition.source),
             )
             return replace(
-                definition, name=self._defined(VIEW, definition.name), entity=entity, source=source
+                definition,
+                name=self._definition_name(VIEW, definition.name),
+                entity=entity,
+                source=source,
             )
         if isinstance(definition, ViewRole):
             return replace(definition, view=self._definition(definition.view))
@@ -369,19 +374,23 @@ class _Renaming:
             reads = (read for expr in definition.features.values() for read in read_features(expr))
             names = {read: self._feature(read) for read in reads if ":" in read}
             features = {
-                name: renamed_refs(expr, names) for name, expr in definition.features.items()
+                name: rename_refs(expr, names) for name, expr in definition.features.items()
             }
-            return replace(definition, name=self._defined(VIEW, definition.name), features=features)
+            return replace(
+                definition, name=self._definition_name(VIEW, definition.name), features=features
+            )
         if isinstance(definition, FeatureService):
             views = [self._definition(member) for member in definition.views]
             return replace(
-                definition, name=self._defined("FeatureService", definition.name), views=views
+                definition,
+                name=self._definition_name("FeatureService", definition.name),
+                views=views,
             )
         return self._feature(definition)
 
-    def _defined(self, space: str, name: str) -> str:
+    def _definition_name(self, space: str, name: str) -> str:
         """The stored name of a definition, which may be contained in another one."""
-        stored = self._own(space, name)
+        stored = self._stored_name(space, name)
         if self.names.existing(self.project, space, name):
             return stored
         is_limited = not self.names.visibility.is_complete
@@ -399,8 +408,8 @@ class _Renaming:
         """Renames a source. If its name is taken, it also gets its own table and stream."""
         if source.joins:
             source = replace(source, joins=[self._definition(join) for join in source.joins])
-        name = self._defined("Source", source.name)
-        rename = self._shareable if name == source.name else self._own
+        name = self._definition_name("Source", source.name)
+        rename = self._shared_name if name == source.name else self._stored_name
         stream = source.stream and rename(STREAM, source.stream)
         table = source.table if source.at else rename(TABLE, source.table)
         if (name, table, stream) == (source.name, source.table, source.stream):
@@ -411,4 +420,4 @@ class _Renaming:
         """Resolves the view in ``view:feature`` or ``view@fingerprint:feature``."""
         view, colon, feature = text.partition(":")
         name, at, fingerprint = view.partition("@")
-        return f"{self._meant(VIEW, name)}{at}{fingerprint}{colon}{feature}"
+        return f"{self._resolve(VIEW, name)}{at}{fingerprint}{colon}{feature}"

@@ -73,7 +73,7 @@ def prefix_of(name: str) -> str:
 def full_name(project: str, name: str) -> str:
     """``name`` with the prefix of a project, unless it has that prefix already."""
     prefix = prefix_for(project)
-    return name if prefix_of(name) == prefix else _prefixed(prefix, name)
+    return name if prefix_of(name) == prefix else _add_prefix(prefix, name)
 
 
 def without_prefix(project: str, name: str) -> str:
@@ -85,10 +85,10 @@ def candidates(project: str, name: str) -> Iterator[str]:
     """Yields an endless sequence of possible stored names for ``name``, best first."""
     yield from (name, full_name(project, name))
     # Another project took the prefixed name before this one existed, or has the same prefix.
-    yield from (_prefixed(f"{prefix_for(project)}__{n}", name) for n in count(2))
+    yield from (_add_prefix(f"{prefix_for(project)}__{n}", name) for n in count(2))
 
 
-def _prefixed(prefix: str, name: str) -> str:
+def _add_prefix(prefix: str, name: str) -> str:
     head, _, last = name.rpartition(".") if name.startswith("lake.") else ("", "", name)
     return ".".join(filter(None, (head, prefix, last)))
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from tondo.app.catalog.deployment_status import progress_of
-from tondo.app.catalog.run_status import held_by
+from tondo.app.catalog.run_status import gate_failure
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.training.gallery import Gallery, ModelVersion
 
 
-def in_production(catalog: Catalog, gallery: Gallery, family: str) -> ModelVersion:
+def production_version(catalog: Catalog, gallery: Gallery, family: str) -> ModelVersion:
     """Returns the champion, or the version serving instead during a rollout or after a rollback.
 
     Raises NotFound if there is no champion.
@@ -25,9 +25,9 @@ def in_production(catalog: Catalog, gallery: Gallery, family: str) -> ModelVersi
     return champion
 
 
-def held(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> str:
+def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> str:
     """Returns why gates blocked a version, or "" if it passed or became champion anyway."""
-    reason = held_by(catalog, version)
+    reason = gate_failure(catalog, version)
     return "" if reason and was_champion(gallery, version) else reason
 
 

@@ -12,16 +12,16 @@ import yaml
 
 from tondo.app.catalog.bare_numbers import check_bare_numbers
 from tondo.app.catalog.kinds import KINDS, unknown_kind
-from tondo.app.catalog.specs import SPECS, checked_spec, readable_spec, wrong_field
-from tondo.app.catalog.yaml_places import Document, read_documents
+from tondo.app.catalog.specs import SPECS, invalid_field_path, readable_spec, validate_spec
+from tondo.app.catalog.yaml_places import YamlDocument, read_documents
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.row_values import without_row_values
-from tondo.features.definitions.fingerprint import fingerprint_of, meaning
+from tondo.features.definitions.fingerprint import fingerprint_data, fingerprint_of
 from tondo.features.definitions.serial import canonical, from_data, to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView, RequestView
 from tondo.features.values.naming import did_you_mean
-from tondo.features.values.yaml_text import as_written, typed
+from tondo.features.values.yaml_text import as_written, parse_unquoted
 
 API_VERSION = "tondo/v1"
 DEFINITIONS: Mapping[str, type] = {
@@ -31,14 +31,14 @@ DEFINITIONS: Mapping[str, type] = {
     "RequestView": RequestView,
     "Source": Source,
 }
-WRITTEN = (
+YAML_KINDS = (
     *("Chain", "Deployment", "Experiment", "Monitor", "Project", "Quota", "Rule", "Schedule"),
 )
-_WRITABLE = f"Use one of these kinds: {', '.join(WRITTEN)}."
+_YAML_KINDS_HINT = f"Use one of these kinds: {', '.join(YAML_KINDS)}."
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
-_PARTS = frozenset({"apiVersion", "kind", "metadata", "spec"})
+_TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec"})
 _METADATA = frozenset({"name", "owner", "description", "labels", "project"})
-_ADDED = frozenset(
+_PLATFORM_METADATA = frozenset(
     {"createdAt", "fingerprint", "generation", "origin", "resourceVersion", "updatedAt"}
 )
 """The metadata that the platform adds."""
@@ -85,21 +85,21 @@ class Resource:
         return self._text() == other._text()
 
     def _meaning(self) -> bytes:
-        return canonical(meaning(self.definition or self._complete()))
+        return canonical(fingerprint_data(self.definition or self._spec_with_defaults()))
 
     def _text(self) -> bytes:
         metadata = [self.owner, self.description, dict(self.labels), self.project, self.origin]
-        return canonical([self._complete(), *metadata])
+        return canonical([self._spec_with_defaults(), *metadata])
 
-    def _complete(self) -> dict[str, Any]:
+    def _spec_with_defaults(self) -> dict[str, Any]:
         """Returns the spec with defaults for fields that were introduced after it was stored."""
         spec_type = SPECS.get(self.kind)
         if spec_type is None or spec_type.model_fields.keys() <= self.spec.keys():
             return dict(self.spec)
-        return checked_spec(self.kind, self.name, self.spec)
+        return validate_spec(self.kind, self.name, self.spec)
 
 
-def is_same_elsewhere(resource: Resource, other: Resource) -> bool:
+def is_same_except_origin(resource: Resource, other: Resource) -> bool:
     """Whether two resources are identical apart from their file path."""
     return replace(resource, origin=other.origin).same_text(other)
 
@@ -152,7 +152,7 @@ class Status:
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoredResource:
     """A resource with its catalog metadata and status.
 
     ``generation`` counts semantic changes and ``version`` counts all changes. Times are UTC µs.
@@ -181,7 +181,7 @@ def _parse_definition(key: _DefinitionData) -> Definition:
     return definition
 
 
-def of_definition(definition: Definition, origin: str = "") -> Resource:
+def resource_from_definition(definition: Definition, origin: str = "") -> Resource:
     """Wraps a feature definition in a resource."""
     return Resource(
         kind=type(definition).__name__,
@@ -200,8 +200,10 @@ def make(kind: str, name: str, spec: Mapping[str, Any], **metadata: Any) -> Reso
     if not _NAME.fullmatch(name):
         message = f"{kind}: {name!r} is not a valid name"
         raise BadInput(message, "Use letters, digits, '.', '_' and '-'.")
-    valid_spec = checked_spec(kind, name, spec)
-    check_bare_numbers(f"{kind}/{name}: spec", typed(dict(spec)), readable_spec(kind, valid_spec))
+    valid_spec = validate_spec(kind, name, spec)
+    check_bare_numbers(
+        f"{kind}/{name}: spec", parse_unquoted(dict(spec)), readable_spec(kind, valid_spec)
+    )
     return Resource(kind, name, valid_spec, **metadata)
 
 
@@ -209,8 +211,8 @@ def read_yaml(text: str, where: str) -> list[Resource]:
     """Parses one resource per YAML document. Raises BadInput with the error's location."""
     documents = read_documents(text, where)
     for document in documents:
-        _check_parts(document)
-    return [_of_parts(str(document.data.get("kind")), document) for document in documents]
+        _check_top_level(document)
+    return [_parse_resource(str(document.data.get("kind")), document) for document in documents]
 
 
 def read_document(data: Any, where: str) -> Resource:
@@ -218,24 +220,26 @@ def read_document(data: Any, where: str) -> Resource:
 
     Fields added by the platform are ignored. Raises BadInput with the error's location.
     """
-    document = Document(where, _without_added(data), yaml.ScalarNode("", ""))
-    _check_parts(document)
+    document = YamlDocument(where, _strip_platform_fields(data), yaml.ScalarNode("", ""))
+    _check_top_level(document)
     kind = str(data.get("kind"))
     if kind not in DEFINITIONS:
-        return _of_parts(kind, document, (*WRITTEN, "ModelFamily"))
+        return _parse_resource(kind, document, (*YAML_KINDS, "ModelFamily"))
     metadata = _metadata(kind, document)
     definition = _definition_from(data.get("spec"))
     if type(definition).__name__ != kind or definition.name != metadata["name"]:
         message = f"{where}: the spec does not define {kind}/{metadata['name']}"
         raise BadInput(message, "Use the format that tondo get -o json prints.")
     overrides = {name: metadata[name] for name in ("labels", "project") if metadata.get(name)}
-    return replace(of_definition(definition), **overrides)
+    return replace(resource_from_definition(definition), **overrides)
 
 
-def _without_added(data: Any) -> Any:
+def _strip_platform_fields(data: Any) -> Any:
     if not isinstance(data, Mapping) or not isinstance(data.get("metadata"), Mapping):
         return data
-    metadata = {name: value for name, value in data["metadata"].items() if name not in _ADDED}
+    metadata = {
+        name: value for name, value in data["metadata"].items() if name not in _PLATFORM_METADATA
+    }
     return {**{name: data[name] for name in data if name != "status"}, "metadata": metadata}
 
 
@@ -249,7 +253,7 @@ def _definition_from(data: Any) -> Any:
         return None
 
 
-def _check_parts(document: Document) -> None:
+def _check_top_level(document: YamlDocument) -> None:
     data = document.data
     if not isinstance(data, Mapping):
         message = f"{document.place()}: a resource must be a mapping"
@@ -258,7 +262,7 @@ def _check_parts(document: Document) -> None:
         location = document.place("apiVersion")
         message = f"{location}: apiVersion is {data.get('apiVersion')!r}"
         raise BadInput(message, f"Set apiVersion to {API_VERSION}.")
-    unknown = [key for key in data if key not in _PARTS]
+    unknown = [key for key in data if key not in _TOP_LEVEL_FIELDS]
     if unknown:
         raise BadInput(
             f"{document.place(unknown[0])}: unknown top-level field {unknown[0]!r}",
@@ -266,7 +270,7 @@ def _check_parts(document: Document) -> None:
         )
 
 
-def _metadata(kind: str, document: Document) -> Mapping[str, Any]:
+def _metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
     """Validates and returns a document's metadata. Values must be strings or empty."""
     metadata = as_written(document.data.get("metadata") or {})
     if not isinstance(metadata, Mapping) or not isinstance(metadata.get("name"), str):
@@ -286,11 +290,13 @@ def _metadata(kind: str, document: Document) -> Mapping[str, Any]:
     return metadata
 
 
-def _of_parts(kind: str, document: Document, kinds: Sequence[str] = WRITTEN) -> Resource:
+def _parse_resource(
+    kind: str, document: YamlDocument, kinds: Sequence[str] = YAML_KINDS
+) -> Resource:
     spec = document.data.get("spec")
     spec = {} if spec is None else spec
     if kind not in kinds:
-        raise _not_written(kind, document.place("kind"))
+        raise _unsupported_kind_error(kind, document.place("kind"))
     metadata = _metadata(kind, document)
     if not isinstance(spec, Mapping) or not all(isinstance(key, str) for key in spec):
         location = document.place("spec")
@@ -302,7 +308,7 @@ def _of_parts(kind: str, document: Document, kinds: Sequence[str] = WRITTEN) -> 
     try:
         return make(kind, metadata["name"], spec, **attributes, origin=document.file)
     except BadInput as error:
-        field = wrong_field(error)
+        field = invalid_field_path(error)
         path = ("metadata", "name") if field is None else ("spec", *field)
         raise BadInput(f"{document.place(*path)}: {error.what}", error.hint) from None
 
@@ -310,7 +316,7 @@ def _of_parts(kind: str, document: Document, kinds: Sequence[str] = WRITTEN) -> 
 _EXAMPLE = "For example, write spec: {tier: 2}."
 
 
-def _check_labels(labels: Any, document: Document) -> None:
+def _check_labels(labels: Any, document: YamlDocument) -> None:
     for key, value in labels.items() if isinstance(labels, Mapping) else [(None, labels)]:
         if not (isinstance(key, str) and isinstance(value, str)):
             location = document.place("metadata", "labels", key)
@@ -320,12 +326,14 @@ def _check_labels(labels: Any, document: Document) -> None:
             )
 
 
-def _not_written(kind: str, where: str) -> BadInput:
+def _unsupported_kind_error(kind: str, where: str) -> BadInput:
     if kind in DEFINITIONS:
         message = f"{where}: {kind} cannot be defined in YAML"
         return BadInput(message, "Define it in definitions.py.")
     if kind in KINDS:
-        return BadInput(f"{where}: only the platform creates resources of kind {kind}", _WRITABLE)
+        return BadInput(
+            f"{where}: only the platform creates resources of kind {kind}", _YAML_KINDS_HINT
+        )
     return unknown_kind(kind, f"{where}: ")
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import Condition, Resource, Status, Stored, make
+from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource, make
 from tondo.app.catalog.store import Catalog
 from tondo.features.errors import is_transient
 from tondo.training.gallery import ModelVersion
@@ -32,9 +32,9 @@ def failure_detail(error: BaseException) -> dict[str, Any]:
     return {"transient": True} if is_transient(error) else {}
 
 
-def record(
+def save_run(
     catalog: Catalog, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
-) -> Stored:
+) -> StoredResource:
     """Saves a run and its status in the catalog."""
     existing = catalog.find("Run", name)
     resource = make("Run", name, spec, project=project)
@@ -43,7 +43,7 @@ def record(
     return catalog.set_status("Run", name, _with_log(status, resource))
 
 
-def ended(run: Stored, phase: str, message: str, now: int, **detail: Any) -> Status:
+def final_status(run: StoredResource, phase: str, message: str, now: int, **detail: Any) -> Status:
     """Builds the final status for a run that could not record its own result."""
     status = run_status(phase, message, now, {**run.status.detail, **detail})
     return _with_log(status, run.resource)
@@ -59,7 +59,7 @@ def _with_log(status: Status, run: Resource) -> Status:
     return replace(status, conditions=tuple(marked))
 
 
-def message_of(run: Stored) -> str:
+def message_of(run: StoredResource) -> str:
     """Returns a run's latest status message."""
     done = run.status.condition("Done")
     return done.message if done else ""
@@ -71,7 +71,7 @@ def is_open(catalog: Catalog, version: ModelVersion) -> bool:
     return run is not None and run.status.phase in OPEN
 
 
-def held_by(catalog: Catalog, version: ModelVersion) -> str:
+def gate_failure(catalog: Catalog, version: ModelVersion) -> str:
     """Returns why gates blocked a local or imported version, or "" if they did not."""
     if version.lineage.origin:
         return str(version.lineage.origin.get("held", ""))

@@ -12,7 +12,7 @@ from tondo.app.catalog.specs import RuleSpec
 
 
 @dataclass(frozen=True, slots=True)
-class Home:
+class FamilyScope:
     """The project of a model family or monitor, and the family's labels.
 
     These are the labels of the family's project and of its deployments.
@@ -27,7 +27,7 @@ def is_pattern(name: str) -> bool:
     return not {"*", "?", "["}.isdisjoint(name)
 
 
-def selects(project: str, rule: RuleSpec, name: str, scope: Home) -> bool:
+def rule_applies_to(project: str, rule: RuleSpec, name: str, scope: FamilyScope) -> bool:
     """Whether a project's rule applies to the monitor or model family ``name``.
 
     Patterns match only within the rule's project, because its owners have no authority over other
@@ -37,7 +37,7 @@ def selects(project: str, rule: RuleSpec, name: str, scope: Home) -> bool:
     return is_in_scope and fnmatchcase(name, rule.given) and rule.labels.items() <= scope.labels
 
 
-def homes_of(resources: Iterable[Resource]) -> Mapping[str, Home]:
+def family_scopes(resources: Iterable[Resource]) -> Mapping[str, FamilyScope]:
     """Returns each model family's project and labels. Unapplied families have no project."""
     labels = defaultdict[str, frozenset[tuple[str, str]]](frozenset)
     resources = list(resources)
@@ -48,4 +48,6 @@ def homes_of(resources: Iterable[Resource]) -> Mapping[str, Home]:
             family = resource.spec["family"] if resource.kind == "Deployment" else resource.name
             merged_labels = {**projects.get(resource.project, {}), **resource.labels}
             labels[family] |= merged_labels.items()
-    return {family: Home(families.get(family, ""), pairs) for family, pairs in labels.items()}
+    return {
+        family: FamilyScope(families.get(family, ""), pairs) for family, pairs in labels.items()
+    }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 
-from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.errors import NotFound, TondoError
 from tondo.features.definitions.library import Library, resolve
@@ -36,7 +36,7 @@ def policies_of(
         )
         for model, (resource, spec) in sorted(deployed_models(resources).items())
     )
-    return tuple(policy for policy in policies if not policy.is_usual or policy.model in waiting)
+    return tuple(policy for policy in policies if not policy.is_default or policy.model in waiting)
 
 
 def projects_in(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
@@ -53,7 +53,9 @@ def falls_back_on(other: Resource, resource: Resource) -> bool:
     return bool(fallback) and fallback == DeploymentSpec.model_validate(resource.spec).served_as
 
 
-def deployment_of(model: str, deployments: Iterable[Stored]) -> tuple[Stored, DeploymentSpec]:
+def deployment_of(
+    model: str, deployments: Iterable[StoredResource]
+) -> tuple[StoredResource, DeploymentSpec]:
     """Returns the deployment that serves a model. Raises NotFound, suggesting similar names."""
     stored = {each.resource.name: each for each in deployments}
     served = deployed_models(each.resource for each in stored.values())

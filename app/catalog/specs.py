@@ -25,14 +25,14 @@ from pydantic import (
 
 from tondo.app.catalog.conditions import check
 from tondo.app.catalog.cron import check_cron, check_zone
-from tondo.app.catalog.validation import Refused, validated
+from tondo.app.catalog.validation import Refused, validate_model
 from tondo.app.catalog.version_facts import CHOICES, example_facts, names_in
 from tondo.app.errors import BadInput
-from tondo.app.times import read_length, read_moment, written
+from tondo.app.times import format_time, parse_time, read_duration_or_zero
 from tondo.features.durations import DAY, days, duration, hours, minutes
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import Unquoted, as_json
-from tondo.serving.capacity.dedicated_replicas import may_be_apart
+from tondo.serving.capacity.dedicated_replicas import supports_dedicated_replicas
 from tondo.training.gallery import read_reference
 
 CHAMPION = "champion"
@@ -40,7 +40,7 @@ CHAMPION = "champion"
 _VERSION = re.compile(r"[1-9][0-9]{0,17}|[a-z][a-z0-9_-]{0,199}")
 
 
-def _parsed(read: Callable[[str], int], text: Any) -> Any:
+def _parse_string(read: Callable[[str], int], text: Any) -> Any:
     """Parses a string; other values pass through. Inlines the hint, which Pydantic would drop."""
     try:
         return read(text) if isinstance(text, str) else text
@@ -50,12 +50,12 @@ def _parsed(read: Callable[[str], int], text: Any) -> Any:
 
 def read_duration(value: Any) -> Any:
     """Parses a duration such as ``90s`` or ``7d`` into µs. Numbers are already µs."""
-    return _parsed(read_length, value)
+    return _parse_string(read_duration_or_zero, value)
 
 
 def read_time(value: Any) -> Any:
     """Parses a timezone-aware datetime or timestamp string into UTC µs."""
-    return _parsed(read_moment, value.isoformat() if isinstance(value, datetime) else value)
+    return _parse_string(parse_time, value.isoformat() if isinstance(value, datetime) else value)
 
 
 def read_version(value: Any) -> Any:
@@ -73,16 +73,16 @@ def reference_of(version: int | str) -> int | str:
     return int(text) if text.isdecimal() else text
 
 
-def _readable(write: Callable[[int], str]) -> PlainSerializer:
+def _readable_serializer(write: Callable[[int], str]) -> PlainSerializer:
     """Returns a serializer that formats µs for ``readable_spec`` and otherwise emits the number."""
 
     def show(value: int, info: SerializationInfo) -> int | str:
-        return write(value) if info.context == _FOR_PEOPLE else value
+        return write(value) if info.context == _READABLE_CONTEXT else value
 
     return PlainSerializer(show)
 
 
-def _refusing(check: Callable[[str], object]) -> AfterValidator:
+def _string_validator(check: Callable[[str], object]) -> AfterValidator:
     """Returns a validator that rejects strings for which ``check`` raises BadInput."""
 
     def validate(text: str) -> str:
@@ -101,12 +101,16 @@ def _at_least_a_day(length: int) -> int:
     return length
 
 
-_FOR_PEOPLE = "for people"
-Condition = Annotated[str, _refusing(lambda c: check(c, example_facts(), CHOICES) if c else None)]
-Cron = Annotated[str, _refusing(lambda cron: check_cron(cron) if cron else None)]
-Zone = Annotated[str, _refusing(check_zone)]
-Duration = Annotated[int, BeforeValidator(read_duration), Field(ge=0), _readable(duration)]
-Moment = Annotated[int, BeforeValidator(read_time), _readable(written)]
+_READABLE_CONTEXT = "for people"
+Condition = Annotated[
+    str, _string_validator(lambda c: check(c, example_facts(), CHOICES) if c else None)
+]
+Cron = Annotated[str, _string_validator(lambda cron: check_cron(cron) if cron else None)]
+Zone = Annotated[str, _string_validator(check_zone)]
+Duration = Annotated[
+    int, BeforeValidator(read_duration), Field(ge=0), _readable_serializer(duration)
+]
+Moment = Annotated[int, BeforeValidator(read_time), _readable_serializer(format_time)]
 Name = Annotated[str, Field(min_length=1, max_length=200)]
 Share = Annotated[float, Field(ge=0, le=1)]
 
@@ -293,7 +297,7 @@ class DeploymentSpec(Spec):
     @classmethod
     def _can_be_apart(cls, replicas: str, info: ValidationInfo) -> str:
         model = info.data.get("model") or info.data.get("family", "")
-        if replicas != "shared" and not may_be_apart(model):
+        if replicas != "shared" and not supports_dedicated_replicas(model):
             raise ValueError(
                 f"{model!r} cannot have dedicated replicas: set model to a name with only letters, "
                 "digits, dots, underscores and hyphens"
@@ -444,7 +448,7 @@ class ScheduleSpec(Spec):
     cron: Cron = ""
     timezone: Zone = "UTC"
     new_data: bool = False
-    upstream: tuple[Annotated[Name, _refusing(read_reference)], ...] = ()
+    upstream: tuple[Annotated[Name, _string_validator(read_reference)], ...] = ()
     cool_down: Duration = days(1)
     missed: Literal["run", "skip"] = "run"
     promote: bool = False
@@ -465,11 +469,11 @@ class ScheduleSpec(Spec):
         return self
 
 
-OF_LOG = ("latency_ms", "degraded")
+LOG_METRICS = ("latency_ms", "degraded")
 """Experiment metrics that come from the prediction log."""
 QUALITY = "quality"
 """An alias for the first model metric that suits the model's output."""
-OF_MODEL = ("logloss", "rmse", "pinball", "ndcg", "brier", "mae", "accuracy")
+MODEL_METRICS = ("logloss", "rmse", "pinball", "ndcg", "brier", "mae", "accuracy")
 """Model metrics that can be computed from a few rows, unlike AUC, which needs both outcomes."""
 
 
@@ -507,16 +511,16 @@ class MetricSpec(Spec):
             raise ValueError(f"{self.name}: set the column of {self.table} to compare")
         if not self.table and (self.column or self.time):
             raise ValueError(f"{self.name}: set the table that has the column")
-        if not self.table and self.name not in (*OF_LOG, QUALITY, *OF_MODEL):
-            built_in = ", ".join((*OF_LOG, QUALITY, *OF_MODEL))
+        if not self.table and self.name not in (*LOG_METRICS, QUALITY, *MODEL_METRICS):
+            built_in = ", ".join((*LOG_METRICS, QUALITY, *MODEL_METRICS))
             raise ValueError(f"{self.name!r} needs a table; the built-in metrics are {built_in}")
         return self
 
     @property
-    def until_known(self) -> int:
+    def outcome_delay(self) -> int:
         """The delay (µs) from a unit's first prediction until its metric value is final."""
         # The outcome of the last prediction in the window can take another full window.
-        return self.within * (1 if self.table or self.name in OF_LOG else 2)
+        return self.within * (1 if self.table or self.name in LOG_METRICS else 2)
 
 
 class ExperimentSpec(Spec):
@@ -558,9 +562,9 @@ class ExperimentSpec(Spec):
             raise ValueError("a shadow experiment needs exactly two arms and no table metrics")
         if self.shadow and self.adapt:
             raise ValueError("adapt cannot be used with shadow")
-        slowest = max(self.metrics, key=lambda metric: metric.until_known)
-        if self.adapt and self.adapt <= slowest.until_known:
-            reason = f"{slowest.name} is only known after {duration(slowest.until_known)}"
+        slowest = max(self.metrics, key=lambda metric: metric.outcome_delay)
+        if self.adapt and self.adapt <= slowest.outcome_delay:
+            reason = f"{slowest.name} is only known after {duration(slowest.outcome_delay)}"
             raise ValueError(f"{reason}, so no unit would count: adapt less often")
         if self.start is not None and self.stop is not None and self.stop <= self.start:
             raise ValueError("stop must be later than start")
@@ -648,15 +652,15 @@ SPECS: Mapping[str, type[Spec]] = {
 }
 
 
-def checked_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any]:
+def validate_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any]:
     """Validates a spec and returns it with defaults. Raises BadInput naming the invalid field.
 
     The default availability for tier 1 is omitted, because it is chosen during planning.
     """
     try:
-        model = validated(SPECS[kind], dict(spec))
+        model = validate_model(SPECS[kind], dict(spec))
     except ValidationError as error:
-        problem = _worst(error)
+        problem = _primary_error(error)
         path = ".".join(["spec", *(str(part) for part in problem["loc"])])
         message = _MESSAGES.get(problem["type"], problem["msg"].removeprefix("Value error, "))
         raise BadInput(f"{kind}/{name}: {path}: {message}", _hint(kind, problem)) from error
@@ -667,20 +671,20 @@ def checked_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any
     return data
 
 
-def wrong_field(error: BadInput) -> tuple[int | str, ...] | None:
+def invalid_field_path(error: BadInput) -> tuple[int | str, ...] | None:
     """Returns the path of the invalid spec field, or None if the error has another cause."""
     cause = error.__cause__
-    return tuple(_worst(cause)["loc"]) if isinstance(cause, ValidationError) else None
+    return tuple(_primary_error(cause)["loc"]) if isinstance(cause, ValidationError) else None
 
 
-def _worst(error: ValidationError) -> Mapping[str, Any]:
+def _primary_error(error: ValidationError) -> Mapping[str, Any]:
     """Picks the error to report. Unknown fields come first, as a typo also causes "missing"."""
     return min(error.errors(), key=lambda each: each["type"] != "extra_forbidden")
 
 
 def readable_spec(kind: str, spec: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a validated spec with defaults and human-readable times and durations."""
-    return SPECS[kind].model_validate(dict(spec)).model_dump(mode="json", context=_FOR_PEOPLE)
+    return SPECS[kind].model_validate(dict(spec)).model_dump(mode="json", context=_READABLE_CONTEXT)
 
 
 _MESSAGES = {"extra_forbidden": "unknown field", "missing": "required field is missing"}

@@ -14,8 +14,15 @@ import orjson
 
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.documents import resource_data, resource_from, status_data, status_from
-from tondo.app.catalog.event_chain import CONTENT, Verified, append, digest, upgrade, verify
-from tondo.app.catalog.resources import Resource, Status, Stored, is_same_elsewhere
+from tondo.app.catalog.event_chain import (
+    CONTENT,
+    ChainVerification,
+    append,
+    digest,
+    upgrade,
+    verify,
+)
+from tondo.app.catalog.resources import Resource, Status, StoredResource, is_same_except_origin
 from tondo.app.catalog.schema import SCHEMA, STATUS_PHASE
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.system.clock import Clock
@@ -24,14 +31,14 @@ from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy
 from tondo.training.gallery.database_file import database_at
 from tondo.training.gallery.placeholders import Parameters, placeholders
 
-_WAS, _WORDED = "was", "worded"
+_PREVIOUS_KEY, _PREVIOUS_METADATA_KEY = "was", "worded"
 """The event data keys that hold the replaced or deleted resource.
 
 The second key is used if only metadata changed.
 """
 PHASE = "phase"
 """The action of an event whose data has the phases ``from`` and ``to``."""
-_LITERAL = str.maketrans({char: f"!{char}" for char in "!%_"})
+_LIKE_ESCAPES = str.maketrans({char: f"!{char}" for char in "!%_"})
 """Escapes wildcard characters in a LIKE pattern."""
 _COLUMNS = "kind, name, generation, version, created, updated, resource, status"
 _PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
@@ -77,7 +84,7 @@ class Catalog:
     ) -> None:
         self._clock = clock
         self._mutex = threading.RLock()
-        self._known: dict[tuple[str, str], tuple[Any, Stored]] = {}
+        self._known: dict[tuple[str, str], tuple[Any, StoredResource]] = {}
         self._specs: dict[tuple[str, ...], tuple[str, tuple[Resource, ...]]] = {}
         database = database_at(path)
         try:
@@ -99,26 +106,28 @@ class Catalog:
         with self._mutex:
             self._db.close()
 
-    def get(self, kind: str, name: str) -> Stored:
+    def get(self, kind: str, name: str) -> StoredResource:
         """Returns a resource. Raises NotFound, suggesting similar names."""
         stored = self.find(kind, name)
         if stored is None:
             query = "SELECT name FROM resources WHERE kind = $1 ORDER BY name"
-            with self._reading():
+            with self._lock():
                 names = [row[0] for row in self._db.execute(query, (kind,))]
             raise NotFound(f"{kind} {name!r} not found", did_you_mean(name, names, kind))
         return stored
 
-    def find(self, kind: str, name: str) -> Stored | None:
+    def find(self, kind: str, name: str) -> StoredResource | None:
         """Returns a resource, or None if it does not exist."""
         return next(iter(self._select("WHERE kind = $1 AND name = $2", kind, name)), None)
 
-    def list(self, *kinds: str) -> tuple[Stored, ...]:
+    def list(self, *kinds: str) -> tuple[StoredResource, ...]:
         """Returns all resources of the given kinds (default: all), sorted by kind and name."""
         clauses = f"WHERE kind IN ({placeholders(len(kinds))})" if kinds else ""
         return self._select(f"{clauses} ORDER BY kind, name", *kinds)
 
-    def page(self, *kinds: str, limit: int, after: str = "", named: str = "") -> tuple[Stored, ...]:
+    def page(
+        self, *kinds: str, limit: int, after: str = "", named: str = ""
+    ) -> tuple[StoredResource, ...]:
         """Returns up to ``limit`` resources after the address ``after``, by kind and name.
 
         ``named`` filters names by a case-insensitive substring.
@@ -128,17 +137,17 @@ class Catalog:
             " AND lower(name) LIKE $3 ESCAPE '!' ORDER BY kind, name LIMIT $4"
         )
         kind, _, name = after.partition("/")
-        like = f"%{named.lower().translate(_LITERAL)}%"
+        like = f"%{named.lower().translate(_LIKE_ESCAPES)}%"
         return self._select(clauses, kind, name, like, limit, *kinds)
 
-    def newest(self, kind: str, limit: int, offset: int = 0) -> tuple[Stored, ...]:
+    def newest(self, kind: str, limit: int, offset: int = 0) -> tuple[StoredResource, ...]:
         """The resources of a kind that were created last, the newest first."""
         latest = "WHERE kind = $1 ORDER BY created DESC, name DESC LIMIT $2 OFFSET $3"
         return self._select(latest, kind, limit, offset)
 
     def resources(self, *kinds: str) -> tuple[Resource, ...]:
         """Returns resources of the given kinds without statuses, cached until the next change."""
-        with self._reading():
+        with self._lock():
             revision = self.revision()
             cached = self._specs.get(kinds)
             if cached is None or cached[0] != revision:
@@ -150,29 +159,29 @@ class Catalog:
         """When each resource of these kinds was created (UTC µs), by its address."""
         marks = placeholders(len(kinds))
         query = f"SELECT kind, name, created FROM resources WHERE kind IN ({marks})"
-        with self._reading():
+        with self._lock():
             rows = self._db.execute(query, kinds).fetchall()
         return {f"{kind}/{name}": created for kind, name, created in rows}
 
     def revision(self) -> str:
         """Returns a token that changes whenever a resource changes, ignoring status updates."""
         query = "SELECT position, at FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
-        with self._reading():
+        with self._lock():
             latest = self._db.execute(query, (PHASE,)).fetchone()
             return "{}.{}".format(*latest) if latest else ""
 
-    def starting(self, kind: str, start: str) -> tuple[Stored, ...]:
+    def list_by_prefix(self, kind: str, start: str) -> tuple[StoredResource, ...]:
         """Returns the resources of a kind whose names have the prefix ``start``, sorted."""
         end = start[:-1] + chr(ord(start[-1]) + 1)
         return self._select(
             "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, start, end
         )
 
-    def created_since(self, kind: str, at: int) -> tuple[Stored, ...]:
+    def created_since(self, kind: str, at: int) -> tuple[StoredResource, ...]:
         """The resources of a kind that were created at this time (UTC µs) or later, by name."""
         return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, at)
 
-    def in_phase(self, kind: str, *phases: str) -> tuple[Stored, ...]:
+    def in_phase(self, kind: str, *phases: str) -> tuple[StoredResource, ...]:
         """The resources of a kind in one of these phases, by name."""
         clauses = (
             f"WHERE kind = $1 AND {STATUS_PHASE[self._db.dialect]}"
@@ -183,12 +192,12 @@ class Catalog:
     def stamps(self) -> dict[str, str]:
         """Address → a stamp that changes with the resource, but not with its status."""
         query = "SELECT kind || '/' || name, version || '@' || updated FROM resources"
-        with self._reading():
+        with self._lock():
             return dict(self._db.execute(query).fetchall())
 
     def write(
         self, changes: Sequence[Put | Delete], actor: str = "", reason: str = ""
-    ) -> tuple[Stored, ...]:
+    ) -> tuple[StoredResource, ...]:
         """Applies changes atomically and returns the written resources.
 
         Raises Conflict for a resource that was changed in the meantime.
@@ -206,12 +215,12 @@ class Catalog:
     @contextmanager
     def together(self) -> Iterator[None]:
         """Runs the enclosed changes in one transaction."""
-        with self._reading(), nullcontext() if self._db.in_transaction else self._db.transaction():
+        with self._lock(), nullcontext() if self._db.in_transaction else self._db.transaction():
             yield
 
     def set_status(
         self, kind: str, name: str, status: Status, expect: Status | None = None
-    ) -> Stored:
+    ) -> StoredResource:
         """Writes a status, without changing the resource's version. Raises NotFound.
 
         With ``expect``, nothing is written if the status has changed in the meantime.
@@ -237,7 +246,7 @@ class Catalog:
         changed: Callable[[Status, int], Status],
         actor: str,
         data: Mapping[str, Any],
-    ) -> Stored:
+    ) -> StoredResource:
         """Updates a status for a user's command and records the command (``data``) as an event.
 
         ``changed`` takes the current status and the time (UTC µs) and returns the new status.
@@ -258,7 +267,7 @@ class Catalog:
 
     def position(self) -> int:
         """The position of the latest event; 0 if there is none."""
-        with self._reading():
+        with self._lock():
             return int(self._db.execute("SELECT max(position) FROM events").fetchone()[0] or 0)
 
     def events(
@@ -283,36 +292,36 @@ class Catalog:
             "SELECT position, at, kind, name, action, actor, generation, data FROM events"
             f" WHERE {' AND '.join(predicates)} ORDER BY position LIMIT {params.bind(row_limit)}"
         )
-        with self._reading():
+        with self._lock():
             rows = self._db.execute(query, params.values).fetchall()
         return tuple(_event(row) for row in rows)
 
-    def verify(self) -> Verified:
+    def verify(self) -> ChainVerification:
         """Raises DamagedData if the audit log was altered or a resource does not match it."""
-        with self._reading(), self._db.snapshot():
+        with self._lock(), self._db.snapshot():
             return verify(self._db)
 
     def replaced(self, kind: str) -> tuple[Resource, ...]:
         """Returns the deleted and superseded generations of a kind's resources, oldest first."""
         query = "SELECT data FROM events WHERE kind = $1 AND action != 'create' ORDER BY position"
-        with self._reading():
+        with self._lock():
             events = [orjson.loads(data) for (data,) in self._db.execute(query, (kind,))]
-        return tuple(resource_from(data[_WAS]) for data in events if _WAS in data)
+        return tuple(resource_from(data[_PREVIOUS_KEY]) for data in events if _PREVIOUS_KEY in data)
 
-    def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> Stored:
+    def _put(self, put: Put, actor: str, audit_data: dict[str, str]) -> StoredResource:
         resource, now = put.resource, self._clock.now()
         before = self.find(resource.kind, resource.name)
         self._check(resource.kind, resource.name, before, put.expect)
-        stored = _next(before, resource, now)
+        stored = _next_version(before, resource, now)
         values = (resource.kind, resource.name, stored.generation, stored.version)
         times = (stored.created_at, stored.updated_at)
         blobs = (orjson.dumps(resource_data(resource)), orjson.dumps(status_data(stored.status)))
         self._db.execute(_PUT, (*values, *times, *blobs))
         data: dict[str, Any] = {**_summary(resource), CONTENT: digest(blobs[0]), **audit_data}
         if before is not None and before.generation != stored.generation:
-            data[_WAS] = resource_data(before.resource)
-        elif before is not None and not is_same_elsewhere(before.resource, resource):
-            data[_WORDED] = resource_data(before.resource)
+            data[_PREVIOUS_KEY] = resource_data(before.resource)
+        elif before is not None and not is_same_except_origin(before.resource, resource):
+            data[_PREVIOUS_METADATA_KEY] = resource_data(before.resource)
         action = "create" if before is None else "update"
         self._record(resource.kind, resource.name, stored.generation, action, actor, data)
         return stored
@@ -323,10 +332,14 @@ class Catalog:
         query = "DELETE FROM resources WHERE kind = $1 AND name = $2"
         self._db.execute(query, (delete.kind, delete.name))
         self._known.pop((delete.kind, delete.name), None)
-        data = {**_summary(stored.resource), **audit_data, _WAS: resource_data(stored.resource)}
+        data = {
+            **_summary(stored.resource),
+            **audit_data,
+            _PREVIOUS_KEY: resource_data(stored.resource),
+        }
         self._record(delete.kind, delete.name, stored.generation, "delete", actor, data)
 
-    def _check(self, kind: str, name: str, stored: Stored | None, expect: int) -> None:
+    def _check(self, kind: str, name: str, stored: StoredResource | None, expect: int) -> None:
         version = stored.version if stored else 0
         if version != expect:
             raise Conflict(
@@ -354,13 +367,13 @@ class Catalog:
             data=data,
         )
 
-    def _select(self, clauses: str, *values: str | int) -> tuple[Stored, ...]:
+    def _select(self, clauses: str, *values: str | int) -> tuple[StoredResource, ...]:
         """Returns the resources that match a query's trailing SQL clauses."""
-        with self._reading():
+        with self._lock():
             query = f"SELECT {_COLUMNS} FROM resources {clauses}"
-            return tuple(map(self._stored, self._db.execute(query, values).fetchall()))
+            return tuple(map(self._decode_cached, self._db.execute(query, values).fetchall()))
 
-    def _stored(self, row: Any) -> Stored:
+    def _decode_cached(self, row: Any) -> StoredResource:
         """Decodes a row, or returns the same object again if the row has not changed.
 
         The control loop reads thousands of rows every few seconds, and few of them change.
@@ -368,11 +381,11 @@ class Catalog:
         address = row[0], row[1]
         cached = self._known.get(address)
         if cached is None or cached[0] != row:
-            cached = self._known[address] = row, _stored(row)
+            cached = self._known[address] = row, _decode_row(row)
         return cached[1]
 
     @contextmanager
-    def _reading(self) -> Iterator[None]:
+    def _lock(self) -> Iterator[None]:
         with self._mutex:
             try:
                 yield
@@ -395,9 +408,9 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
         target.writer(SCHEMA, who, copy).close()
 
 
-def _next(before: Stored | None, resource: Resource, now: int) -> Stored:
+def _next_version(before: StoredResource | None, resource: Resource, now: int) -> StoredResource:
     if before is None:
-        return Stored(resource, generation=1, version=1, created_at=now, updated_at=now)
+        return StoredResource(resource, generation=1, version=1, created_at=now, updated_at=now)
     same = before.resource.same_meaning(resource)
     return replace(
         before,
@@ -412,19 +425,19 @@ def _summary(resource: Resource) -> dict[str, Any]:
     return {"fingerprint": resource.fingerprint, "project": resource.project}
 
 
-def _stored(row: Any) -> Stored:
+def _decode_row(row: Any) -> StoredResource:
     try:
         resource = resource_from(orjson.loads(row[6]))
         status = status_from(orjson.loads(row[7]))
     except (ValueError, KeyError, TypeError) as error:
         raise DamagedData(f"the catalog row for {row[0]}/{row[1]} cannot be read") from error
-    return Stored(resource, row[2], row[3], row[4], row[5], status)
+    return StoredResource(resource, row[2], row[3], row[4], row[5], status)
 
 
 def _event(row: Any) -> Event:
     position, at, kind, name, action, actor, generation, data = row
     fields = orjson.loads(data)
-    previous_data = fields.pop(_WAS, None) or fields.pop(_WORDED, None)
+    previous_data = fields.pop(_PREVIOUS_KEY, None) or fields.pop(_PREVIOUS_METADATA_KEY, None)
     fields.pop(CONTENT, None)
     previous = None if previous_data is None else resource_from(previous_data)
     return Event(position, at, kind, name, action, actor, generation, fields, previous)

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from tondo.features.values.yaml_text import Unquoted, typed
+from tondo.features.values.yaml_text import Unquoted, parse_unquoted
 
 FieldPath = tuple[str | int, ...]
 Model = TypeVar("Model", bound=BaseModel)
@@ -21,7 +21,7 @@ class Refused(ValueError):
         self.hint = hint
 
 
-def validated(model: type[Model], data: Mapping[str, Any]) -> Model:
+def validate_model(model: type[Model], data: Mapping[str, Any]) -> Model:
     """Validates data against a Pydantic model. Raises ValidationError.
 
     A value such as ``no`` or ``1e3`` is text if its field accepts text, else a boolean or number.
@@ -31,7 +31,7 @@ def validated(model: type[Model], data: Mapping[str, Any]) -> Model:
     except ValidationError as error:
         # A refused value had the right type. Converting it would hide why it was refused.
         rejected = {id(each["input"]) for each in error.errors() if not _is_refused(each)}
-    return model.model_validate(typed(dict(data), lambda value: id(value) in rejected))
+    return model.model_validate(parse_unquoted(dict(data), lambda value: id(value) in rejected))
 
 
 def _is_refused(error: Mapping[str, Any]) -> bool:

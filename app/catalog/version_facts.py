@@ -29,9 +29,14 @@ def facts_of(
 
     ``alert`` is the kind of alert that triggered the rule, if any.
     """
-    champion_facts = None if champion is None else _about(champion, now)
+    champion_facts = None if champion is None else _version_facts(champion, now)
     gain = _gain(version, champion)
-    return {**_about(version, now), "champion": champion_facts, "gain": gain, "alert": alert}
+    return {
+        **_version_facts(version, now),
+        "champion": champion_facts,
+        "gain": gain,
+        "alert": alert,
+    }
 
 
 def example_facts() -> Facts:
@@ -93,7 +98,7 @@ def _constant(node: ast.expr) -> float | None:
     return None
 
 
-def _about(version: ModelVersion, now: int) -> Facts:
+def _version_facts(version: ModelVersion, now: int) -> Facts:
     measured = {m.name: m.value for m in version.metrics if (m.split, m.segment) == ("test", "")}
     return {
         "age": (now - version.created_at) / DAY,
@@ -116,7 +121,7 @@ def _gain(version: ModelVersion, champion: ModelVersion | None) -> float | None:
     baseline = None if champion is None else champion.metric(version.primary_metric)
     if version.primary is None or baseline is None:
         return None
-    from tondo.training.metrics import RISING  # imported late, because it loads NumPy
+    from tondo.training.metrics import HIGHER_IS_BETTER  # imported late, because it loads NumPy
 
     difference = version.primary - baseline
-    return difference if version.primary_metric in RISING else -difference
+    return difference if version.primary_metric in HIGHER_IS_BETTER else -difference

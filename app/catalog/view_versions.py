@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from tondo.app.catalog.deployment_status import progress_of
-from tondo.app.catalog.experiment_status import course_of, has_stopped
-from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.experiment_status import has_stopped, stored_experiment_state
+from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.features.definitions.library import Library
@@ -26,21 +26,21 @@ Readers = Mapping[str, Sequence[str]]
 
 
 @dataclass(frozen=True, slots=True)
-class Defined:
+class ActiveDefinitions:
     """The current definitions, and the readers of each view version."""
 
     library: Library
     readers: Readers = field(default_factory=dict)
 
-    def kept_views(self) -> list[FeatureView]:
+    def retained_views(self) -> list[FeatureView]:
         """Returns the earlier view versions that are still in use."""
         if not self.readers:
             return []
         return [view for view in self.library.earlier_views() if view.fingerprint in self.readers]
 
-    def fed_by(self, source: Source) -> list[FeatureView]:
+    def views_for_source(self, source: Source) -> list[FeatureView]:
         """Returns the views that read a source, including earlier versions still in use."""
-        views = (*self.library.views(), *self.kept_views())
+        views = (*self.library.views(), *self.retained_views())
         return [view for view in views if view.source.name == source.name]
 
 
@@ -52,12 +52,12 @@ def readers_in(catalog: Catalog, gallery: Gallery) -> Readers:
     for stored in catalog.list():
         versions = _versions(stored, gallery)
         trained_on = (each for version in versions for each in version.lineage.features.values())
-        for fingerprint in (*_pinned(stored.resource), *trained_on):
+        for fingerprint in (*_pinned_fingerprints(stored.resource), *trained_on):
             readers.setdefault(fingerprint, set()).add(stored.resource.address)
     return {fingerprint: sorted(readers[fingerprint]) for fingerprint in sorted(readers)}
 
 
-def _versions(stored: Stored, gallery: Gallery) -> Iterator[ModelVersion]:
+def _versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion]:
     """The model versions that a deployment may serve, or those of an experiment until it stops."""
     if stored.resource.kind == "Deployment":
         progress = progress_of(stored.status)
@@ -66,11 +66,11 @@ def _versions(stored: Stored, gallery: Gallery) -> Iterator[ModelVersion]:
                 with suppress(NotFound):
                     yield gallery.get(str(stored.resource.spec["family"]), candidate.version)
     elif stored.resource.kind == "Experiment" and not has_stopped(stored):
-        for candidate in course_of(stored.status).versions:
+        for candidate in stored_experiment_state(stored.status).versions:
             yield from gallery.search(having("digest", candidate.digest.partition("/")[0]))
 
 
-def _pinned(resource: Resource) -> Iterator[str]:
+def _pinned_fingerprints(resource: Resource) -> Iterator[str]:
     """The fingerprints in ``view@fingerprint:feature``, wherever a definition has one."""
     definition = resource.definition
     names: Iterable[str] = ()

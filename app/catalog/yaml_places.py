@@ -13,7 +13,7 @@ from tondo.features.values.yaml_text import Loader
 
 
 @dataclass(frozen=True, slots=True)
-class Document:
+class YamlDocument:
     """One document of a file, and its data."""
 
     file: str
@@ -32,7 +32,7 @@ class Document:
 
     def place(self, *path: object) -> str:
         """Returns ``file:line:column`` for the field at ``path``, or for its nearest ancestor."""
-        return _place(self.file, self._locate(path)[0])
+        return _format_location(self.file, self._locate(path)[0])
 
     def is_blank(self, *path: object) -> bool:
         """Whether nothing, not even ``null``, is written after the field at a path."""
@@ -41,14 +41,14 @@ class Document:
     def _locate(self, path: tuple[object, ...]) -> tuple[yaml.Mark, yaml.Node]:
         mark, node = self.node.start_mark, self.node
         for part in path:
-            inner = _inside(node, part)
+            inner = _find_child(node, part)
             if inner is None:
                 break
             mark, node = inner
         return mark, node
 
 
-def read_documents(text: str, file: str) -> list[Document]:
+def read_documents(text: str, file: str) -> list[YamlDocument]:
     """Parses the non-empty YAML documents in ``text``. Raises BadInput with the location."""
     documents = []
     try:
@@ -56,19 +56,19 @@ def read_documents(text: str, file: str) -> list[Document]:
         while loader.check_node():
             node = loader.get_node()
             assert node is not None
-            documents.append(Document(file, loader.construct_document(node), node))
+            documents.append(YamlDocument(file, loader.construct_document(node), node))
     except yaml.MarkedYAMLError as error:
-        location = _place(file, error.problem_mark)
-        raise BadInput(f"{location}: invalid YAML: {error.problem}", _FIX) from None
+        location = _format_location(file, error.problem_mark)
+        raise BadInput(f"{location}: invalid YAML: {error.problem}", _SYNTAX_HINT) from None
     except yaml.YAMLError as error:
-        raise BadInput(f"{file} is not valid YAML: {error}", _FIX) from None
+        raise BadInput(f"{file} is not valid YAML: {error}", _SYNTAX_HINT) from None
     return [document for document in documents if document.data is not None]
 
 
-_FIX = "Fix the YAML at that location."
+_SYNTAX_HINT = "Fix the YAML at that location."
 
 
-def _inside(node: yaml.Node, part: object) -> tuple[yaml.Mark, yaml.Node] | None:
+def _find_child(node: yaml.Node, part: object) -> tuple[yaml.Mark, yaml.Node] | None:
     """Returns the start position and value node of a mapping field or list item."""
     if isinstance(node, yaml.MappingNode):
         for key, value in reversed(node.value):  # an explicit key overrides a merged one
@@ -79,5 +79,5 @@ def _inside(node: yaml.Node, part: object) -> tuple[yaml.Mark, yaml.Node] | None
     return None
 
 
-def _place(file: str, mark: yaml.Mark | None) -> str:
+def _format_location(file: str, mark: yaml.Mark | None) -> str:
     return file if mark is None else f"{file}:{mark.line + 1}:{mark.column + 1}"

@@ -12,10 +12,10 @@ from uuid import UUID
 
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
-from tondo.app.times import written as written_time
+from tondo.app.times import format_time as written_time
 from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.language.expressions import micros
-from tondo.features.values.checks import how_to_write, lacks_unit
+from tondo.features.values.checks import duration_hint, lacks_unit
 
 Moment = datetime | str | int
 """A timestamp: a timezone-aware datetime, an RFC 3339 string, or UTC µs."""
@@ -35,7 +35,7 @@ class Written(TypedDict, total=False):
     sheet: str
 
 
-class Rows(Written, total=False):
+class JoinRowOptions(Written, total=False):
     """Advanced join options, plus the input parsing options."""
 
     label_id: str
@@ -43,7 +43,7 @@ class Rows(Written, total=False):
     project: str | Path | None
 
 
-def joined(names: str | Iterable[str]) -> str:
+def join_names(names: str | Iterable[str]) -> str:
     """Joins names with commas. Raises BadInput if a name is not a string."""
     is_one = isinstance(names, str) or not isinstance(names, Iterable)
     parts: list[object] = [names] if is_one else list(names)
@@ -61,7 +61,9 @@ def json_row(name: str, row: Any) -> dict[str, Any]:
     if isinstance(row, Mapping):  # an array or a series with one element becomes a scalar
         row = {key: value.item() if _is_single(value) else value for key, value in row.items()}
     values = {} if row is None else read_row(name, row)
-    return {key: _whole(_json_value(f"{name}[{key!r}]", value)) for key, value in values.items()}
+    return {
+        key: _int_if_whole(_json_value(f"{name}[{key!r}]", value)) for key, value in values.items()
+    }
 
 
 def _is_single(value: Any) -> bool:
@@ -69,7 +71,7 @@ def _is_single(value: Any) -> bool:
     return hasattr(value, "item") and getattr(value, "shape", ()) == (1,) and not is_time
 
 
-def _whole(value: Any) -> Any:
+def _int_if_whole(value: Any) -> Any:
     """Converts a whole float to an int, because pandas often stores integers as floats."""
     is_whole = isinstance(value, float) and value.is_integer() and abs(value) < 2**53
     return int(value) if is_whole and str(value) != "-0.0" else value
@@ -94,7 +96,7 @@ def _json_value(path: str, value: Any) -> Any:
     raise BadInput(message, "Use a number, a string, a datetime, a list of these, or None.")
 
 
-def split_written(options: Mapping[str, Any]) -> dict[str, Any]:
+def nest_format_options(options: Mapping[str, Any]) -> dict[str, Any]:
     """Converts options to request fields, nesting the parsing options under ``format_options``."""
     format_options = {
         name: value for name, value in options.items() if name in Written.__annotations__
@@ -105,7 +107,7 @@ def split_written(options: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def as_texts(values: Mapping[str, Any]) -> dict[str, str]:
+def stringify_values(values: Mapping[str, Any]) -> dict[str, str]:
     """Converts a run's parameter values to strings."""
     return {name: str(value) for name, value in values.items()}
 
@@ -154,7 +156,7 @@ def length_text(length: Length | None) -> str | None:
     if not (isinstance(value, timedelta | int) or is_duration(value)):
         raise BadInput(f"{length!r} is not a duration", "Use a timedelta or a string such as 7d.")
     if isinstance(value, int) and not is_duration(value) and lacks_unit(value):
-        raise BadInput(f"the duration {value} has no unit", how_to_write(value, as_text=True))
+        raise BadInput(f"the duration {value} has no unit", duration_hint(value, as_text=True))
     exact = value // timedelta(microseconds=1) if isinstance(value, timedelta) else round(value)
     if exact % MILLISECOND:
         raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")

@@ -16,7 +16,7 @@ import pyarrow as pa
 from tondo.app.client.python_wording import in_python_terms
 from tondo.app.errors import BadInput, TondoError
 from tondo.features.frames.files import (
-    restored,
+    restore_columns,
     stored_table,
     with_row_numbers,
     with_views,
@@ -24,7 +24,7 @@ from tondo.features.frames.files import (
 )
 from tondo.features.frames.frame import read_frame
 from tondo.features.reading.files import omission_remarks
-from tondo.features.reading.names import plain
+from tondo.features.reading.names import normalize_name
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
@@ -74,7 +74,7 @@ def files_in(
             if rows is None:
                 continue
             paths = [str(path) for path in stack.enter_context(files_of(rows, home))]
-            if operation.reads_many(name):
+            if operation.accepts_many_files(name):
                 paths_by_field[name] = paths
             elif len(paths) == 1:
                 paths_by_field[name] = paths[0]
@@ -96,7 +96,7 @@ def with_added_columns(
         return read_arrow(out)
     frame = with_row_numbers(read_frame(rows)) if may_drop_rows else read_frame(rows)
     write(frame, out)
-    return restored(frame, read_arrow(out))
+    return restore_columns(frame, read_arrow(out))
 
 
 def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResult:
@@ -119,9 +119,9 @@ def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResul
     try:
         report = load(replace(frame, columns=readable))
     except TondoError as error:
-        error_columns = {plain(name) for name in re.findall(r"'([^']+)'", error.what)}
+        error_columns = {normalize_name(name) for name in re.findall(r"'([^']+)'", error.what)}
         for name, problem in problems.items():
-            if plain(name) in error_columns:
+            if normalize_name(name) in error_columns:
                 raise problem from None
         raise
     if not problems:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 
-class Calls(ABC):
+class OperationClient(ABC):
     """Runs operations locally or remotely. Public methods of subclasses raise TondoError."""
 
     def __init_subclass__(cls) -> None:
@@ -94,6 +94,6 @@ class Calls(ABC):
 def as_documents(resources: Sequence[Resource]) -> list[ResourceDocument]:
     """Resources that are not stored yet, in the form of ``tondo get -o json``."""
     from tondo.app.catalog.documents import document_of
-    from tondo.app.catalog.resources import Stored
+    from tondo.app.catalog.resources import StoredResource
 
-    return [document_of(Stored(each, 0, 0, 0, 0)) for each in resources]
+    return [document_of(StoredResource(each, 0, 0, 0, 0)) for each in resources]

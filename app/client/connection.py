@@ -12,21 +12,21 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.installation.http import problem
+from tondo.app.installation.http import error_from_response
 from tondo.features.reading.files import data_files, is_partition
 from tondo.features.system.files import atomic_write
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 if TYPE_CHECKING:
     import httpx
 
-_SECONDS = 120.0
+_TIMEOUT_S = 120.0
 _PART = 16 * 1024 * 1024
 """The upload chunk size in bytes. The API accepts up to twice this size."""
 _WAIT_S = 1
 """The long-poll timeout, which is also the interval between progress updates."""
-_RESTARTS_S, _PAUSE_S = 60.0, 1.0
-_CHECK = "Check the address and the key, and whether the platform is up."
+_RESTART_TIMEOUT_S, _RETRY_DELAY_S = 60.0, 1.0
+_CONNECTION_HINT = "Check the address and the key, and whether the platform is up."
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,31 +45,31 @@ class Connection:
 
         An error response is raised as the corresponding TondoError.
         """
-        with self._asked(method, path, query, json=body) as response:
+        with self._stream(method, path, query, json=body) as response:
             response.read()
-            return self._data(response)
+            return self._parse_json(response)
 
     def page(self, path: str, **query: Any) -> str:
         """Fetches the HTML page at ``path``."""
-        with self._asked("GET", path, query) as response:
+        with self._stream("GET", path, query) as response:
             response.read()
-            return response.text if response.status_code == 200 else str(self._data(response))
+            return response.text if response.status_code == 200 else str(self._parse_json(response))
 
     def look(self, path: str, **query: Any) -> Any:
         """Sends a GET request, retrying while the API restarts.
 
         Raises Unavailable if that takes more than a minute.
         """
-        deadline = monotonic() + _RESTARTS_S
+        deadline = monotonic() + _RESTART_TIMEOUT_S
         while True:
             try:
                 return self.ask("GET", path, **query)
             except Unavailable:
                 if monotonic() >= deadline:
                     raise
-                sleep(_PAUSE_S)
+                sleep(_RETRY_DELAY_S)
 
-    def work(self, path: str, body: Any, out: Path | None, advance: Advance) -> Any:
+    def work(self, path: str, body: Any, out: Path | None, advance: ProgressCallback) -> Any:
         """Starts a long-running operation, waits for it, and returns its result.
 
         Downloads the output file to ``out``. Raises the operation's error if it fails, and cancels
@@ -119,36 +119,36 @@ class Connection:
         return id
 
     def _send(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
-        with self._asked(method, path, query, content=content) as response:
+        with self._stream(method, path, query, content=content) as response:
             response.read()
-            return self._data(response)
+            return self._parse_json(response)
 
     def _fetch(self, id: str, out: Path) -> None:
         """Atomically downloads an operation's output file."""
         with (
             atomic_write(out, out.with_name(f".{out.name}.part")) as temporary,
-            self._asked("GET", f"/files/{id}", {}) as response,
+            self._stream("GET", f"/files/{id}", {}) as response,
             temporary.open("wb") as target,
         ):
             for piece in response.iter_bytes():
                 target.write(piece)
 
-    def _data(self, response: httpx.Response) -> Any:
+    def _parse_json(self, response: httpx.Response) -> Any:
         if "json" not in response.headers.get("content-type", ""):
             location = response.headers.get("location") or "another page"
             raise Unavailable(
-                f"{self.url} is not a control API: it redirects to {location}", _CHECK
+                f"{self.url} is not a control API: it redirects to {location}", _CONNECTION_HINT
             )
         return response.json()
 
     @contextmanager
-    def _asked(
+    def _stream(
         self, method: str, path: str, query: dict[str, Any], **body: Any
     ) -> Iterator[httpx.Response]:
         """Sends a request and yields the streaming response."""
         import httpx
 
-        from tondo.app.access.json_requests import authorities
+        from tondo.app.access.json_requests import default_ssl_context
         from tondo.app.access.login import bearer
         from tondo.app.access.private_urls import is_on_loopback
 
@@ -159,15 +159,15 @@ class Connection:
                 f"{self.url}/api/v1{path}",
                 params=query,
                 headers={"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project},
-                timeout=_SECONDS,
+                timeout=_TIMEOUT_S,
                 trust_env=not is_on_loopback(self.url),  # never proxy a loopback request's key
-                verify=authorities(),
+                verify=default_ssl_context(),
                 **body,
             ) as response:
                 if response.status_code >= 400:
                     response.read()
-                    raise problem(response)
+                    raise error_from_response(response)
                 yield response
         except (httpx.HTTPError, httpx.InvalidURL, UnicodeError) as error:
             message = f"{self.url} is not responding: {error or type(error).__name__}"
-            raise Unavailable(message, _CHECK) from error
+            raise Unavailable(message, _CONNECTION_HINT) from error

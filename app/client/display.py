@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from tondo.app.terminal.output import aligned, as_yaml, cell, plain
+from tondo.app.terminal.output import align_columns, as_yaml, cell, plain
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -67,7 +67,7 @@ class Listing(list[Row]):
 
     def __repr__(self) -> str:
         names = self._names()
-        lines = aligned([names, *([cell(row.get(n)) for n in names] for row in self)])
+        lines = align_columns([names, *([cell(row.get(n)) for n in names] for row in self)])
         return "\n".join(lines) if self else "nothing"
 
     def _repr_html_(self) -> str:

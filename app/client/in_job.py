@@ -17,7 +17,7 @@ from tondo.app.catalog.names import STORED
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
 from tondo.app.errors import Usage
-from tondo.app.installation.audit_log.record import on_record
+from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.current_project import project_here
@@ -25,7 +25,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.ray_jobs import chosen_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
 from tondo.app.projects.service.loading.paths import model_files
-from tondo.features.system.progress import Advance, no_progress
+from tondo.features.system.progress import ProgressCallback, no_progress
 from tondo.serving.errors import Forbidden
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ def open_in_job(submitter: Submitter, home: Path | None, config: Path | None) ->
     if is_operator(submitter):
         return OperatorStore(submitter, local_platform(submitter, "tondo.open()", config, home))
     if home is not None and os.path.realpath(home) != os.path.realpath(submitter.home):
-        refuse(submitter, "tondo.open() with another home")
+        deny_operator_command(submitter, "tondo.open() with another home")
     return cast(Store, JobStore(submitter))  # it has the same methods
 
 
@@ -47,7 +47,7 @@ def local_platform(
 ) -> Platform:
     """Direct access to the platform's files and processes. Raises Forbidden for non-operators."""
     if not is_operator(submitter):
-        refuse(submitter, command)
+        deny_operator_command(submitter, command)
     return replace(open_platform(config, home), project=project_here() or submitter.project)
 
 
@@ -57,10 +57,12 @@ def is_operator(submitter: Submitter) -> bool:
         return False
     from tondo.app.api.callers import Callers
 
-    return Callers(_own_platform(submitter)).by_job(job_token()).may(Role.OPERATOR, EVERYWHERE)
+    return (
+        Callers(_submitter_platform(submitter)).by_job(job_token()).may(Role.OPERATOR, EVERYWHERE)
+    )
 
 
-def refuse(submitter: Submitter, command: str) -> NoReturn:
+def deny_operator_command(submitter: Submitter, command: str) -> NoReturn:
     """Raises Forbidden for an operator-only command and records the attempt in the audit log."""
     error = Forbidden(
         f"{command} needs the operator role, and this job acts as {submitter.name}",
@@ -69,11 +71,11 @@ def refuse(submitter: Submitter, command: str) -> NoReturn:
     if not _has_home(submitter):
         raise error
     job = chosen_id(submitter.job) or "training"
-    with on_record(_own_platform(submitter), "Job", job, "run", command):
+    with audit_attempt(_submitter_platform(submitter), "Job", job, "run", command):
         raise error
 
 
-def _own_platform(submitter: Submitter) -> Platform:
+def _submitter_platform(submitter: Submitter) -> Platform:
     return replace(open_platform(home=Path(submitter.home)), project=STORED)
 
 
@@ -93,7 +95,7 @@ class OperatorStore(Store):
     @property
     def _platform(self) -> Platform:
         if not is_operator(self._submitter):
-            refuse(self._submitter, "direct access to the platform")
+            deny_operator_command(self._submitter, "direct access to the platform")
         return self._opened
 
     @_platform.setter
@@ -123,15 +125,15 @@ class JobStore(Remote):
 
     def up(self) -> None:
         """Raises Forbidden: only operators start the platform."""
-        refuse(self._submitter, "tondo up")
+        deny_operator_command(self._submitter, "tondo up")
 
     def restart(self) -> None:
         """Raises Forbidden: only operators restart the platform."""
-        refuse(self._submitter, "tondo restart")
+        deny_operator_command(self._submitter, "tondo restart")
 
     def down(self) -> None:
         """Raises Forbidden: only operators stop the platform."""
-        refuse(self._submitter, "tondo down")
+        deny_operator_command(self._submitter, "tondo down")
 
     def create_set(self, rows: Any, features: Any, **options: Any) -> TrainingSet:
         """Joins rows into a stored training set, as ``make_set`` does, and opens it."""
@@ -139,7 +141,7 @@ class JobStore(Remote):
 
         self._check_home("open a training set", "Use make_set(), or join() for the rows.")
         id = self.make_set(rows, features, **options)["id"]
-        return find_set(_own_platform(self._submitter).home, id)
+        return find_set(_submitter_platform(self._submitter).home, id)
 
     def _code_to_send(self, model: str, project: Path | None) -> Path | None:
         """Returns the code folder to upload, preferring the working directory to applied code."""
@@ -156,16 +158,16 @@ class JobStore(Remote):
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None = None,
-        advance: Advance = no_progress,
+        advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
         """Trains in this process, once the control API has accepted the request."""
-        from tondo.app.runs.service.request import kept_request
+        from tondo.app.runs.service.request import load_run_request
         from tondo.app.runs.service.training import run_here
 
         self._check_home("train", "Train in a separate job: pass --job, or local=False.")
         run = self.start_training(model, {**request, "inJob": True}, project)
-        platform = _own_platform(self._submitter)
-        run_here(platform, kept_request(platform.home.training / run), advance)
+        platform = _submitter_platform(self._submitter)
+        run_here(platform, load_run_request(platform.home.training / run), advance)
         return self._ended(self.run(run))
 
     def _check_home(self, action: str, hint: str) -> None:

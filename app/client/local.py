@@ -18,7 +18,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.terminal.progress import progress
-from tondo.features.system.progress import Advance, no_progress
+from tondo.features.system.progress import ProgressCallback, no_progress
 from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
@@ -114,10 +114,12 @@ class Store(Installation):
         return operation.call(self._platform, self._identity, **arguments)
 
     def _begin(self, operation: AnyOperation, **arguments: Any) -> Any:
-        from tondo.app.operations.worker import begin
+        from tondo.app.operations.worker import start_operation
 
         platform, caller = self._platform, self._identity
-        return begin(platform, caller, operation, **operation.named(platform, caller, **arguments))
+        return start_operation(
+            platform, caller, operation, **operation.named(platform, caller, **arguments)
+        )
 
     def _work(
         self,
@@ -134,19 +136,19 @@ class Store(Installation):
         with files_in(operation, files or {}, home) as paths, progress(title) as advance:
             if paths:
                 arguments["request"] = {**arguments["request"], **paths}
-            if operation.makes_file:
+            if operation.writes_file:
                 arguments["out"] = str(out)
             return self._do(operation, advance=advance, **arguments)
 
     def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
-        from tondo.app.runs.service.training import located
+        from tondo.app.runs.service.training import resolve_project
 
-        return str(located(self._platform, self._request(model, request, project)).project)
+        return str(resolve_project(self._platform, self._request(model, request, project)).project)
 
     def _is_job_driver(self) -> bool:
         return in_ray_job()
 
-    def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
+    def await_training(self, run: str, advance: ProgressCallback = no_progress) -> FinishedRun:
         """Waits for a training run to finish and returns it. Raises its error if it failed.
 
         Args:
@@ -162,38 +164,38 @@ class Store(Installation):
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
         """Returns the reason to train in this process, or "" to start a Ray job."""
-        from tondo.app.runs.service.training import why_here
+        from tondo.app.runs.service.training import local_training_reason
 
         if request.get("search", {}).get("resume"):
             return ""  # a resumed search runs the way it was started
-        return why_here(self._platform, self._request(model, request, project))
+        return local_training_reason(self._platform, self._request(model, request, project))
 
     def _train_here(
         self,
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None = None,
-        advance: Advance = no_progress,
+        advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
         """Trains in this process, given the other fields of ``POST /runs``."""
         from tondo.app.runs.service.training import run_here
-        from tondo.app.runs.service.training_quota import refuse_over_quota
+        from tondo.app.runs.service.training_quota import check_training_quota
 
         with self._audit_failure("", model, "train"):
             run = self._request(model, request, project)
-            refuse_over_quota(self._platform, run.family, run.run_id)
+            check_training_quota(self._platform, run.family, run.run_id)
         run_here(self._platform, run, advance)
         return self._ended(self.run(run.run_id))
 
     def _request(
         self, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> RunRequest:
-        from tondo.app.operations.declaring import checked
-        from tondo.app.runs.operations import Training, request_of
+        from tondo.app.operations.declaring import validate_body
+        from tondo.app.runs.operations import Training, build_run_request
 
-        body = checked(Training, {**request, "family": model})
+        body = validate_body(Training, {**request, "family": model})
         project_dir = None if project is None else Path(project)
-        return request_of(self._platform, body, model, project_dir)
+        return build_run_request(self._platform, body, model, project_dir)
 
     def _encode(self, resources: list[Resource]) -> list[Resource]:
         return resources  # preserves file paths for error messages and training runs
@@ -201,9 +203,9 @@ class Store(Installation):
     def _audit_failure(
         self, kind: str, name: str, action: str, what: str = ""
     ) -> AbstractContextManager[None]:
-        from tondo.app.installation.audit_log.record import failure_on_record
+        from tondo.app.installation.audit_log.record import audit_failures
 
-        return failure_on_record(self._platform, kind, name, action, what)
+        return audit_failures(self._platform, kind, name, action, what)
 
     def _known_views(self) -> Sequence[FeatureView]:
         return self._platform.known_views()
@@ -217,6 +219,6 @@ class Store(Installation):
 
     @property
     def _identity(self) -> Identity:
-        from tondo.app.operations.declaring import here
+        from tondo.app.operations.declaring import local_identity
 
-        return here(self._platform.project)
+        return local_identity(self._platform.project)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError
 from tondo.app.terminal.output import note
 
@@ -14,7 +14,7 @@ def show_next() -> None:
     if not sys.stderr.isatty():
         return
     try:
-        command = here().next()["command"]
+        command = current_client().next()["command"]
     except TondoError:  # the command itself is done, and this is only advice
         return
     if command:

@@ -13,7 +13,7 @@ from tempfile import gettempdir
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.access.private_urls import is_private
+from tondo.app.access.private_urls import is_secure_url
 from tondo.app.catalog.definitions import views_in
 from tondo.app.catalog.names import lent_views
 from tondo.app.catalog.resources import read_document
@@ -25,11 +25,11 @@ from tondo.app.installation.current_project import project_here
 from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS, AnyOperation, Page
 from tondo.app.projects.service.loading.paths import model_files
-from tondo.app.projects.service.sending import packed
+from tondo.app.projects.service.sending import pack_project
 from tondo.app.runs.service.request import job_of
 from tondo.app.terminal.progress import progress
 from tondo.features.offline.outputs import check_output
-from tondo.features.system.progress import Advance, no_progress
+from tondo.features.system.progress import ProgressCallback, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import ChangeFeedPage, WatchedChange
@@ -47,7 +47,7 @@ class Remote(Installation):
     """A client for a remote installation. Projects are loaded locally and sent as data."""
 
     def __init__(self, url: str, key: str = "") -> None:
-        if key and not is_private(url):
+        if key and not is_secure_url(url):
             _log.warning("Sending the API key unencrypted to %s. Use https:// if available.", url)
         self._connection = Connection(url.rstrip("/"), key, project_here())
 
@@ -96,7 +96,9 @@ class Remote(Installation):
         """Uploads files, in-memory tables and project folders, and yields their IDs."""
         with ExitStack() as stack:
             folder = files.get("code")
-            code = {} if folder is None else {"code": stack.enter_context(packed(Path(folder)))}
+            code = (
+                {} if folder is None else {"code": stack.enter_context(pack_project(Path(folder)))}
+            )
             paths_by_field = stack.enter_context(
                 files_in(operation, {**files, **code}, Path(gettempdir()))
             )
@@ -133,10 +135,10 @@ class Remote(Installation):
         folder = self._code_to_send(model, None if project is None else Path(project))
         if folder is None:
             return ""
-        with packed(folder) as file:
+        with pack_project(folder) as file:
             return self._connection.send(file)
 
-    def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
+    def await_training(self, run: str, advance: ProgressCallback = no_progress) -> FinishedRun:
         """Waits for a training run to finish and returns it.
 
         Raises the run's error if it failed, or Unavailable if it does not start within 10 minutes.

@@ -54,7 +54,7 @@ def platform() -> Platform:
     """
     from tondo.app.installation.compose import open_platform
     from tondo.app.installation.current_project import project_here
-    from tondo.app.installation.settings import URL_VARIABLE, elsewhere
+    from tondo.app.installation.settings import URL_VARIABLE, remote_endpoint
 
     session = _current.get()
     if (submitter := _submitter()) is not None:
@@ -63,7 +63,7 @@ def platform() -> Platform:
         if session.platform is None:
             session.platform = local_platform(submitter, session.command, session.config)
         return session.platform
-    if (remote := elsewhere()) is not None:
+    if (remote := remote_endpoint()) is not None:
         message = f"this command cannot be used over the control API of {remote[0]}"
         raise Usage(message, f"Run it on the platform's machine, or unset {URL_VARIABLE}.")
     if session.platform is None:
@@ -71,16 +71,16 @@ def platform() -> Platform:
     return session.platform
 
 
-def here() -> Store | Remote:
+def current_client() -> Store | Remote:
     """Returns the local or remote client for the current command."""
-    from tondo.app.installation.settings import elsewhere
+    from tondo.app.installation.settings import remote_endpoint
 
     if (submitter := _submitter()) is not None:
         from tondo.app.client.in_job import JobStore, OperatorStore, is_operator
 
         is_direct = is_operator(submitter)
         return OperatorStore(submitter, platform()) if is_direct else JobStore(submitter)
-    if (remote := elsewhere()) is not None:
+    if (remote := remote_endpoint()) is not None:
         from tondo.app.client.opening import connect
 
         return connect(*remote)
@@ -94,18 +94,18 @@ def refuse_in_job() -> None:
     from tondo.app.installation.jobs.submitters import current_submitter
 
     if (submitter := current_submitter()) is not None:
-        from tondo.app.client.in_job import is_operator, refuse
+        from tondo.app.client.in_job import deny_operator_command, is_operator
 
         if not is_operator(submitter):
-            refuse(submitter, _current.get().command)
+            deny_operator_command(submitter, _current.get().command)
 
 
 def _submitter() -> Submitter | None:
     """Returns the current job's submitter, unless ``TONDO_URL`` points to another platform."""
     from tondo.app.installation.jobs.submitters import current_submitter
-    from tondo.app.installation.settings import elsewhere
+    from tondo.app.installation.settings import remote_endpoint
 
-    submitter, remote = current_submitter(), elsewhere()
+    submitter, remote = current_submitter(), remote_endpoint()
     return submitter if submitter and (remote is None or submitter.is_at(remote[0])) else None
 
 
@@ -114,12 +114,12 @@ def library(project: Path | None) -> Library:
     installation = platform()
     if project is None:
         return installation.library()
-    from tondo.app.projects.service.applying import own_library
+    from tondo.app.projects.service.applying import preview_library
 
-    return own_library(installation, project)
+    return preview_library(installation, project)
 
 
-def pairs(texts: Sequence[str], option: str) -> dict[str, str]:
+def parse_pairs(texts: Sequence[str], option: str) -> dict[str, str]:
     """Parses ``name=value`` strings into a dict. Raises Usage for invalid input."""
     values = {}
     for text in texts:

@@ -22,7 +22,7 @@ from tondo.training.gallery import (
 )
 
 CONTROL_ACTOR = "tondo:control"
-_ANSWER_SECONDS = 60.0
+_TIMEOUT_S = 60.0
 
 
 class Control(Protocol):
@@ -68,7 +68,7 @@ class ActorControl:
         try:
             actor = self._ray.get_actor(CONTROL_ACTOR, namespace=NAMESPACE)
             pending = getattr(actor, method).remote(*arguments)
-            return self._ray.get(pending, timeout=_ANSWER_SECONDS)
+            return self._ray.get(pending, timeout=_TIMEOUT_S)
         except RayTaskError as error:
             if isinstance(error.cause, TondoError):
                 raise error.cause from None

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from tondo.app.catalog.dependents import needs_of
+from tondo.app.catalog.dependents import dependencies_of
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import reinterpretations
 from tondo.app.control.warnings.topics import topic_warnings
@@ -19,7 +19,7 @@ from tondo.features.durations import duration
 from tondo.features.values.frozen import structure
 from tondo.features.values.windows import hop_of
 
-_READING = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
+_PARSING_OPTIONS = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
 
 
 @dataclass(frozen=True)
@@ -47,9 +47,11 @@ class Consequences:
         location = view.source.table
         if view.source.at is None:
             size = self.sizes.get(location)
-            size_text = "no rows yet" if size is None else f"{size.rows:,} rows{_bytes(size.bytes)}"
+            size_text = (
+                "no rows yet" if size is None else f"{size.rows:,} rows{_size_suffix(size.bytes)}"
+            )
             location = f"{location}: {size_text}"
-        return (f"run tondo features materialize {view.name} ({location})", *_ranges(view))
+        return (f"run tondo features materialize {view.name} ({location})", *_window_notes(view))
 
     def of_change(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         """Returns the follow-up steps and affected resources for a semantic change."""
@@ -61,11 +63,15 @@ class Consequences:
         definition, effects = resource.definition, list(self.of_new(resource))
         if isinstance(definition, Source | Entity):
             # If this changes a view's meaning, the view has a change of its own in the plan.
-            views = (f"view {name} reads it" for name in self._reached(resource, "FeatureView"))
+            views = (
+                f"view {name} reads it" for name in self._dependent_names(resource, "FeatureView")
+            )
             return (*views, *self._stored_rows(before.definition, definition))
         if resource.kind in ("FeatureView", "RequestView"):
-            effects += [f"service {n} serves it" for n in self._reached(resource, "FeatureService")]
-        return (*effects, *self._learned(before, resource))
+            effects += [
+                f"service {n} serves it" for n in self._dependent_names(resource, "FeatureService")
+            ]
+        return (*effects, *self._model_effects(before, resource))
 
     def _stored_rows(self, old: object, new: object) -> Iterator[str]:
         """Describes how a change to a source affects its stored rows."""
@@ -97,21 +103,21 @@ class Consequences:
                 readers = ", ".join(users)
                 yield f"{resource.address} is deprecated ({reason}) and still read by {readers}"
 
-    def _learned(self, before: Resource, resource: Resource) -> Iterator[str]:
+    def _model_effects(self, before: Resource, resource: Resource) -> Iterator[str]:
         """Yields notes on models to retrain and deployments that still use the old definition."""
-        services = self._reached(resource, "FeatureService")
+        services = self._dependent_names(resource, "FeatureService")
         services += [resource.name] if resource.kind == "FeatureService" else []
         for service in services:
             for model in _names(self._visible_readers(f"FeatureService/{service}"), "ModelFamily"):
                 yield f"model {model} consumes service {service}: retrain it"
-        deployments = self._reached(resource, "Deployment") if services else []
+        deployments = self._dependent_names(resource, "Deployment") if services else []
         if deployments:
             subject = f"deployment {deployments[0]} keeps"
             if len(deployments) > 1:
                 subject = f"the deployments {', '.join(deployments)} keep"
-            yield f"{subject} using the old definition, {self._future_of(before)}"
+            yield f"{subject} using the old definition, {self._old_definition_note(before)}"
 
-    def _future_of(self, before: Resource) -> str:
+    def _old_definition_note(self, before: Resource) -> str:
         """Describes what happens to an old definition that is still in use."""
         view = before.definition
         earlier = {view.fingerprint for view in self.library.earlier_views()}
@@ -129,14 +135,14 @@ class Consequences:
         """Address → the addresses of the resources that need it directly."""
         readers: dict[str, list[str]] = {}
         for resource in self.resources:
-            for need in needs_of(resource):
+            for need in dependencies_of(resource):
                 readers.setdefault(need, []).append(resource.address)
         return readers
 
     def _visible_readers(self, address: str) -> list[str]:
         return [each for each in self._readers.get(address, ()) if each not in self.hidden]
 
-    def _reached(self, resource: Resource, kind: str) -> list[str]:
+    def _dependent_names(self, resource: Resource, kind: str) -> list[str]:
         """Returns the names of a resource's visible transitive dependents of one kind."""
         return _names(self._all_readers(resource).difference(self.hidden), kind)
 
@@ -152,7 +158,7 @@ class Consequences:
 
 def _load_options(source: Source) -> dict[str, object]:
     """Returns the source options that affect which rows and values are stored at ingestion."""
-    options = {name: getattr(source, name) for name in _READING}
+    options = {name: getattr(source, name) for name in _PARSING_OPTIONS}
     expect = source.expect
     rules = {structure(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
     if source.unique_columns:
@@ -167,7 +173,7 @@ def _how_to_reload(source: Source) -> str:
     return f"to replace them all, pass all their files to {command} --replace all"
 
 
-def _ranges(view: FeatureView) -> Iterator[str]:
+def _window_notes(view: FeatureView) -> Iterator[str]:
     """Yields a note on how far hopping windows can extend beyond their nominal length."""
     windows = sorted({a.window for a in view.aggregations.values() if a.window is not None})
     overshoots = [f"{duration(w)} by up to {duration(hop_of(w, view.hop))}" for w in windows]
@@ -179,7 +185,7 @@ def _names(addresses: Iterable[str], kind: str) -> list[str]:
     return sorted(a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/"))
 
 
-def _bytes(count: int) -> str:
+def _size_suffix(count: int) -> str:
     """Formats a byte count as a suffix such as ``, 1.5 MB``, or "" for 0."""
     size, units = float(count), ["bytes", "kB", "MB", "GB", "TB", "PB"]
     while size >= 999.5 and len(units) > 1:

@@ -10,17 +10,17 @@ from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.differences import difference_lines, differences
 from tondo.app.catalog.history import CHANGES, CREATE
-from tondo.app.catalog.resources import Resource, is_same_elsewhere
+from tondo.app.catalog.resources import Resource, is_same_except_origin
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import Catalog, Event
 from tondo.app.control.plan import Plan, plan
 from tondo.app.errors import Conflict, DefinitionError, NotFound
 from tondo.app.installation.table_size import TableSize
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.training.gallery import Gallery
 
 
-def plan_in(
+def plan_against_catalog(
     catalog: Catalog,
     gallery: Gallery,
     desired: Sequence[Resource],
@@ -46,7 +46,9 @@ def plan_in(
     _refuse_unknown_versions(gallery, planned)
     if is_undo:
         return planned
-    return replace(planned, warnings=(*planned.warnings, *_signs_of_age(catalog, planned, desired)))
+    return replace(
+        planned, warnings=(*planned.warnings, *_stale_copy_warnings(catalog, planned, desired))
+    )
 
 
 def _refuse_unknown_versions(gallery: Gallery, planned: Plan) -> None:
@@ -73,9 +75,11 @@ def _refuse_unknown_versions(gallery: Gallery, planned: Plan) -> None:
             ) from None
 
 
-def refuse_overtaken(catalog: Catalog, planned: Plan, position: int) -> None:
+def reject_stale_plan(catalog: Catalog, planned: Plan, position: int) -> None:
     """Raises Conflict if a resource in the plan was modified after the event at ``position``."""
-    lines = [line for write in planned.writes for line in _overtaken(catalog, write, position)]
+    lines = [
+        line for write in planned.writes for line in _concurrent_changes(catalog, write, position)
+    ]
     if lines:
         raise Conflict(
             "\n  ".join(["others changed the same resources since this was planned:", *lines]),
@@ -83,45 +87,51 @@ def refuse_overtaken(catalog: Catalog, planned: Plan, position: int) -> None:
         )
 
 
-def _overtaken(catalog: Catalog, write: Put | Delete, position: int) -> Iterator[str]:
+def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) -> Iterator[str]:
     kind, name = _address(write)
     events = [e for e in catalog.events(kind, name, after=position) if e.action in CHANGES]
     first = next((e for e in events if e.was is not None or e.action == CREATE), None)
     stored = catalog.find(kind, name)
     current = None if stored is None else stored.resource
     if first is None or (
-        current and isinstance(write, Put) and is_same_elsewhere(current, write.resource)
+        current and isinstance(write, Put) and is_same_except_origin(current, write.resource)
     ):
         return
     fields = [
         each.data() for each in differences(first.was, current) if each.field != "metadata.origin"
     ]
     if fields:
-        yield f"{kind}/{name}: {_text(events[-1])}"
+        yield f"{kind}/{name}: {_describe_event(events[-1])}"
         yield from (f"    {line}" for line in difference_lines(fields))
 
 
-def _signs_of_age(catalog: Catalog, planned: Plan, desired: Sequence[Resource]) -> Iterator[str]:
+def _stale_copy_warnings(
+    catalog: Catalog, planned: Plan, desired: Sequence[Resource]
+) -> Iterator[str]:
     folders = {r.project: r.origin for r in desired if r.kind == "Project"}
     for write in planned.writes:
         kind, name = _address(write)
         stored = catalog.find(kind, name)
-        if isinstance(write, Put) and stored and is_same_elsewhere(stored.resource, write.resource):
+        if (
+            isinstance(write, Put)
+            and stored
+            and is_same_except_origin(stored.resource, write.resource)
+        ):
             continue
         events = [e for e in catalog.events(kind, name) if e.action in CHANGES]
         if isinstance(write, Put):
-            reverted = [e for e in events if e.was and is_same_elsewhere(e.was, write.resource)]
+            reverted = [e for e in events if e.was and is_same_except_origin(e.was, write.resource)]
             if reverted:
-                yield f"{kind}/{name} reverts to its state before {_text(reverted[-1])}"
+                yield f"{kind}/{name} reverts to its state before {_describe_event(reverted[-1])}"
         elif stored is not None and stored.resource.origin:
             resource = stored.resource
             if not Path(resource.origin).is_relative_to(folders[resource.project]):
                 location = f"{resource.origin}, which is not in this copy of the project"
-                yield f"{kind}/{name} is deleted, but {_text(events[-1])} from {location}"
+                yield f"{kind}/{name} is deleted, but {_describe_event(events[-1])} from {location}"
 
 
-def _text(event: Event) -> str:
-    timestamp = written(event.at)[:19].replace("T", " ")
+def _describe_event(event: Event) -> str:
+    timestamp = format_time(event.at)[:19].replace("T", " ")
     return f"{event.actor or 'someone'} {event.action}d it on {timestamp}Z"
 
 

@@ -10,10 +10,10 @@ from tondo.app.catalog.chains import check_chains
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.definitions import library_of
-from tondo.app.catalog.dependents import dependents_of, needs_of
+from tondo.app.catalog.dependents import dependencies_of, dependents_of
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.namespaces import STREAM, TABLE, names_of
-from tondo.app.catalog.resources import Resource, Stored, is_default_monitor
+from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceChange,
@@ -27,11 +27,11 @@ from tondo.app.deployments.policy.checks import (
     check_experiments,
     check_fallbacks,
     check_rollouts,
-    unstaged,
+    missing_rollout_warnings,
 )
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.table_size import TableSize
-from tondo.app.quotas.policy.resources import check_limits, check_tiers, over
+from tondo.app.quotas.policy.resources import check_limits, check_tiers, over_limit_warnings
 from tondo.features.definitions.library import Library
 
 
@@ -84,7 +84,7 @@ class Plan:
 
 
 def plan(
-    current: Sequence[Stored],
+    current: Sequence[StoredResource],
     desired: Sequence[Resource],
     *,
     whole_projects: frozenset[str] = frozenset(),
@@ -143,12 +143,12 @@ def plan(
         *successor_warnings(former, after, nonempty_tables),
         *retention_warnings(former, after, nonempty_tables),
         *consequences.warnings(new),
-        *unstaged(after, new),
-        *_unserved(after, new, hidden),
+        *missing_rollout_warnings(after, new),
+        *_duplicate_model_warnings(after, new, hidden),
         *units.warnings(hidden),
         *feature_warnings(new.values()),
-        *over(visible),
-        *_shared_storage(written, [each for each in after if each.address not in hidden]),
+        *over_limit_warnings(visible),
+        *_shared_storage_warnings(written, [each for each in after if each.address not in hidden]),
     )
     return Plan(tuple(changes), tuple(writes), warnings)
 
@@ -194,13 +194,13 @@ def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -
     included |= {each.address for each in deployments if dependents_of(each, callers)}
     waiting = list(included)
     while waiting:
-        needed = (needs_of(by_address[waiting.pop()]) & by_address.keys()) - included
+        needed = (dependencies_of(by_address[waiting.pop()]) & by_address.keys()) - included
         included |= needed
         waiting += needed
     return [each for each in resources if each.address in included]
 
 
-def _unserved(
+def _duplicate_model_warnings(
     resources: Sequence[Resource], touched: Collection[str], hidden: Collection[str]
 ) -> Iterator[str]:
     """A warning for each model name that deployments share, if one of them is in ``touched``."""
@@ -219,7 +219,9 @@ def _unserved(
             )
 
 
-def _shared_storage(written: Sequence[Resource], resources: Sequence[Resource]) -> Iterator[str]:
+def _shared_storage_warnings(
+    written: Sequence[Resource], resources: Sequence[Resource]
+) -> Iterator[str]:
     """Warnings for new or changed sources that use the table or stream of another project."""
     projects: dict[tuple[str, str], set[str]] = {}
     for source in (each for each in resources if each.kind == "Source" and each.project):
@@ -235,7 +237,7 @@ def _shared_storage(written: Sequence[Resource], resources: Sequence[Resource]) 
                 )
 
 
-def _stays_ended(stored: Stored, new: Mapping[str, Resource]) -> bool:
+def _stays_ended(stored: StoredResource, new: Mapping[str, Resource]) -> bool:
     """Whether ``stored`` is a stopped experiment that the plan leaves unchanged."""
     resource = stored.resource
     return has_stopped(stored) and new.get(resource.address, resource).same_meaning(resource)

@@ -17,21 +17,21 @@ from tondo.app.catalog.deployment_status import progress_of, status_of
 from tondo.app.catalog.documents import document_of, resource_data, resource_from, status_from
 from tondo.app.catalog.experiment_status import (
     RUNNING,
-    course_of,
     has_stopped,
-    status_of_course,
-    stopped,
+    mark_stopped,
+    stored_experiment_state,
+    to_experiment_status,
 )
 from tondo.app.catalog.resources import DEFINITIONS, Condition, Resource, Status
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceDocument,
 )
-from tondo.app.catalog.run_status import record
+from tondo.app.catalog.run_status import save_run
 from tondo.app.catalog.specs import DRIFT, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import readers_in
-from tondo.app.control.others_changes import plan_in, refuse_overtaken
+from tondo.app.control.others_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
 from tondo.app.deployments.policy.state_machine import ORDERS
 from tondo.app.errors import BadInput, Conflict
@@ -92,7 +92,7 @@ class ControlService:
         """
         planned = self._plan(resources, whole, is_undo)
         if planned_at is not None:
-            refuse_overtaken(self.catalog, planned, planned_at)
+            reject_stale_plan(self.catalog, planned, planned_at)
         self.catalog.write(planned.writes, actor, reason)
         return planned.data()
 
@@ -194,7 +194,9 @@ class ControlService:
         """Stops an experiment and records the decision (``data``) in the audit log."""
 
         def stop(status: Status, now: int) -> Status:
-            return status_of_course(stopped(course_of(status), why, now), status, now)
+            return to_experiment_status(
+                mark_stopped(stored_experiment_state(status), why, now), status, now
+            )
 
         return document_of(self.catalog.order("Experiment", name, stop, actor, data))
 
@@ -204,11 +206,11 @@ class ControlService:
         """Sets new traffic fractions for a running experiment's arms."""
 
         def update_shares(status: Status, now: int) -> Status:
-            state = course_of(status)
+            state = stored_experiment_state(status)
             if state.phase != RUNNING:
                 raise Conflict(f"Experiment/{name} is not running", "Nothing was changed.")
             updated = replace(state, adapted=(*state.adapted, (now, tuple(shares))))
-            return status_of_course(updated, status, now)
+            return to_experiment_status(updated, status, now)
 
         data = {"order": "adapt", "reason": why}
         return document_of(self.catalog.order("Experiment", name, update_shares, actor, data))
@@ -224,13 +226,13 @@ class ControlService:
     ) -> ResourceDocument:
         """Writes a run with its status."""
         with self._recording_run:
-            return document_of(record(self.catalog, name, spec, status_from(status), project))
+            return document_of(save_run(self.catalog, name, spec, status_from(status), project))
 
     def accept_run(self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any]) -> None:
         """Writes a run whose job was just submitted, unless the job has done so already."""
         with self._recording_run:
             if self.catalog.find("Run", name) is None:
-                record(self.catalog, name, spec, status_from(status))
+                save_run(self.catalog, name, spec, status_from(status))
 
     def record_check(
         self, name: str, status: Mapping[str, Any], rules: Mapping[str, Sequence[Any]] | None = None
@@ -258,7 +260,9 @@ class ControlService:
         self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool
     ) -> Plan:
         desired = [resource_from(data) for data in resources]
-        return plan_in(self.catalog, self.gallery, desired, whole, self.sizes(), is_undo=is_undo)
+        return plan_against_catalog(
+            self.catalog, self.gallery, desired, whole, self.sizes(), is_undo=is_undo
+        )
 
 
 def apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> dict[str, Any]:

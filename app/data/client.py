@@ -8,19 +8,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app.client.arguments import (
+    JoinRowOptions,
     Length,
     Moment,
-    Rows,
     Span,
     Written,
-    joined,
+    join_names,
     json_row,
     length_text,
+    nest_format_options,
     span_text,
-    split_written,
     time_text,
 )
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, has_notes
 from tondo.app.data.service.load_remarks import rejection_remarks
 from tondo.app.errors import BadInput
@@ -55,7 +55,7 @@ else:
     lake_operations = lazy_module("tondo.app.data.operations.lake")
 
 
-class DataMethods(Calls):
+class DataMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for feature data, training sets and the lake."""
 
     def preview(
@@ -132,7 +132,7 @@ class DataMethods(Calls):
         within: Length | None = None,
         label_on: str | Iterable[str] = (),
         as_of: Moment | None = None,
-        **more: Unpack[Rows],
+        **more: Unpack[JoinRowOptions],
     ) -> pa.Table:
         """Adds point-in-time correct feature values to each row.
 
@@ -213,7 +213,7 @@ class DataMethods(Calls):
             explain: Include where each value came from.
             text: Parse keys and request fields from strings.
         """
-        query: dict[str, Any] = {"features": joined(service), "keys": json_row("keys", keys)}
+        query: dict[str, Any] = {"features": join_names(service), "keys": json_row("keys", keys)}
         query |= {"request": json_row("request", request), "at": time_text(at)}
         query |= {"explain": explain, "text": text}
         return as_result(self._do(feature_operations.read_values, request=query))
@@ -252,8 +252,8 @@ class DataMethods(Calls):
         **more: Any,
     ) -> dict[str, Any]:
         """Builds a join request. ``more`` holds other request fields and parsing options."""
-        request = {"features": joined(features), **split_written(more)}
-        request |= {"within": length_text(within), "labelOn": joined(label_on) or None}
+        request = {"features": join_names(features), **nest_format_options(more)}
+        request |= {"within": length_text(within), "labelOn": join_names(label_on) or None}
         request |= {"labelId": label_id or None, "asOf": time_text(as_of)}
         request |= {"from": time_text(since), "until": time_text(until)}
         return {**request, "every": length_text(every), "definitions": self._definitions(project)}

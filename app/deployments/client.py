@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from tondo.app.client.arguments import json_row
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -24,7 +24,7 @@ else:
     operations = lazy_module("tondo.app.deployments.operations")
 
 
-class DeploymentMethods(Calls):
+class DeploymentMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for rollouts and served models."""
 
     @overload

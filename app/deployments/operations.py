@@ -12,7 +12,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.data.service.online import old_data_in
+from tondo.app.data.service.online import stale_service_remarks
 from tondo.app.deployments.results import (
     PredictionExample,
     PredictionExplanation,
@@ -24,17 +24,17 @@ from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.http import ask_service
+from tondo.app.installation.http import post_to_service
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import (
     check_alias_owner,
-    hidden_as,
-    of_caller,
-    seen,
+    mask_not_found,
+    require_visible,
+    scope_to_caller,
     visible_families,
 )
-from tondo.app.operations.project_lookup import homes_in
-from tondo.features.system.progress import Advance
+from tondo.app.operations.project_lookup import subject_project_lookup
+from tondo.features.system.progress import ProgressCallback
 from tondo.serving.results import PredictionResponse
 
 
@@ -57,7 +57,7 @@ class Question(BaseModel):
 def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus:
     """Returns a rollout's stages and the results of the latest stage."""
     state = rollout_of(platform, deployment)
-    project = homes_in(platform)(f"Deployment/{deployment}")
+    project = subject_project_lookup(platform)(f"Deployment/{deployment}")
     return {**state, "hint": hint_for(who, state["hint"], project)}
 
 
@@ -74,7 +74,9 @@ def order_rollout(
 
 
 @operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)
-def check_rollout(platform: Platform, deployment: str, advance: Advance) -> RolloutOutcomes:
+def check_rollout(
+    platform: Platform, deployment: str, advance: ProgressCallback
+) -> RolloutOutcomes:
     """Compares both versions on real outcomes, and rolls back the new one if it is worse."""
     advance("compare outcomes", 0, 1)
     return check_outcomes(platform, deployment)
@@ -93,32 +95,32 @@ def predict(
     platform: Platform, who: Identity, model: str, request: Question, explain: bool = False
 ) -> PredictionResponse:
     """Sends one request to the prediction service."""
-    name = of_caller(platform, who).model_called(model)
+    name = scope_to_caller(platform, who).resolve_model(model)
     with platform.catalog() as catalog:
         chain = chains_in(each.resource for each in catalog.list("Chain")).get(name)
     if chain is None:
-        _served(platform, who, model)
+        _deployment_spec(platform, who, model)
     else:
-        with hidden_as(who, "Model", model):
-            seen(who, platform, {"kind": "Chain", "name": chain.name})
+        with mask_not_found(who, "Model", model):
+            require_visible(who, platform, {"kind": "Chain", "name": chain.name})
     path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
-    response: PredictionResponse = ask_service(platform, path, request.model_dump())
+    response: PredictionResponse = post_to_service(platform, path, request.model_dump())
     return response
 
 
-def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
+def _deployment_spec(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
     """Returns the spec of a model's deployment. Raises NotFound if the caller has no access."""
-    name = of_caller(platform, who).model_called(model)
-    with hidden_as(who, "Model", model), platform.catalog() as catalog:
+    name = scope_to_caller(platform, who).resolve_model(model)
+    with mask_not_found(who, "Model", model), platform.catalog() as catalog:
         deployment, spec = deployment_of(name, catalog.list("Deployment"))
-        seen(who, platform, {"deployment": deployment.resource.name})
+        require_visible(who, platform, {"deployment": deployment.resource.name})
     return spec
 
 
 @operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN)
 def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
     """Returns an example request for a served model, taken from its training set."""
-    spec = _served(platform, who, model)
+    spec = _deployment_spec(platform, who, model)
     with platform.gallery() as gallery:
         version = gallery.get(spec.family, spec.reference)
         request = example_of(platform, version, spec.part)
@@ -128,6 +130,6 @@ def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
         "predict": predict_command(spec.served_as, request),
         "request": request,
     }
-    if version.service and (remarks := old_data_in(platform, version.service)):
+    if version.service and (remarks := stale_service_remarks(platform, version.service)):
         result["remarks"] = remarks
     return result

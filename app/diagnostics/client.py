@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, length_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -24,7 +24,7 @@ else:
     overview_operations = lazy_module("tondo.app.diagnostics.operations.overview")
 
 
-class DiagnosticMethods(Calls):
+class DiagnosticMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for the platform's status, logs and SLOs."""
 
     def status(self) -> Listing[ProcessStatus]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 else:
     operations = lazy_module("tondo.app.discovery.operations")
 
-_PAGE = 10_000
+_PAGE_SIZE = 10_000
 """The maximum number of rows per request."""
 
 
-class DiscoveryMethods(Calls):
+class DiscoveryMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for finding and describing features."""
 
     def features(self, text: str = "") -> Listing[ListedFeature]:
@@ -54,7 +54,7 @@ class DiscoveryMethods(Calls):
         filters |= {"source": source, "deprecated": deprecated}
         rows: list[ListedFeature] = []
         while True:
-            size = _PAGE if limit is None else min(limit - len(rows), _PAGE)
+            size = _PAGE_SIZE if limit is None else min(limit - len(rows), _PAGE_SIZE)
             start = offset + len(rows)
             page = self._do(operations.search_features, **filters, limit=size, offset=start)
             rows += page["features"]

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here, library, platform
+from tondo.app.client.session import current_client, library, platform
 from tondo.app.data.commands.statistics import statistics_text
 from tondo.app.terminal.output import (
     Columns,
@@ -19,23 +19,23 @@ from tondo.app.terminal.output import (
     show_list,
     show_one,
 )
-from tondo.app.terminal.shared_options import ProjectOption, takes
+from tondo.app.terminal.shared_options import ProjectOption, with_options
 
 if TYPE_CHECKING:
     from tondo.app.discovery.results import Description, FeatureMatches, ListedFeature
 
 
-def _text(name: str, help: str) -> Any:
+def _string_option(name: str, help: str) -> Any:
     return Annotated[str | None, typer.Option(name, help=help)]
 
 
-_filters = takes(
+_filters = with_options(
     "filters",
     {
-        "owner": _text("--owner", "Only features of this owner."),
-        "tag": _text("--tag", "Only features with this tag."),
-        "entity": _text("--entity", "Only features of this entity."),
-        "source": _text("--source", "Only features from this source."),
+        "owner": _string_option("--owner", "Only features of this owner."),
+        "tag": _string_option("--tag", "Only features with this tag."),
+        "entity": _string_option("--entity", "Only features of this entity."),
+        "source": _string_option("--source", "Only features from this source."),
         "deprecated": Annotated[
             bool | None,
             typer.Option(
@@ -65,7 +65,7 @@ def list_features(
     empty_message = (
         "There are no features yet." if not filters else "No feature matches these filters."
     )
-    _show(_found(project, "", filters, limit, offset), offset, output, empty_message)
+    _show(_search_page(project, "", filters, limit, offset), offset, output, empty_message)
 
 
 def search(
@@ -80,10 +80,10 @@ def search(
 
     A feature matches if its name, tags, owner, description or columns contain all the words.
     """
-    page = _found(project, text, filters, limit, offset)
+    page = _search_page(project, text, filters, limit, offset)
     if page["meant"]:
         note(f"Nothing matches {text!r}. Did you mean {page['meant']!r}?")
-        page = _found(project, page["meant"], filters, limit, offset)
+        page = _search_page(project, page["meant"], filters, limit, offset)
     empty_message = (
         f"Nothing matches {text!r}." if not filters else "No feature matches these filters."
     )
@@ -100,17 +100,17 @@ def describe(
 ) -> None:
     """Show a definition with its lineage, users and statistics."""
     if project is None:
-        data = here().describe(ref)
+        data = current_client().describe(ref)
     else:
         from tondo.app.discovery.service.describe import describe as describe_in
-        from tondo.app.discovery.service.search import features_in
+        from tondo.app.discovery.service.search import index_library
 
-        with features_in(library(project)) as features:
-            data = describe_in(features, platform().thing_called(ref))
-    show_one(data, output, lambda: _described_text(data))
+        with index_library(library(project)) as features:
+            data = describe_in(features, platform().resolve_reference(ref))
+    show_one(data, output, lambda: _format_description(data))
 
 
-def _described_text(data: Description) -> str:
+def _format_description(data: Description) -> str:
     """Formats a description as YAML, followed by a statistics table."""
     fields = {name: value for name, value in data.items() if name != "statistics"}
     if not data.get("usersElsewhere"):
@@ -119,7 +119,7 @@ def _described_text(data: Description) -> str:
     return f"{text}\n\n{statistics_text(data['statistics'])}" if "statistics" in data else text
 
 
-def _found(
+def _search_page(
     project: Path | None,
     text: str,
     filters: Mapping[str, Any],
@@ -128,12 +128,12 @@ def _found(
 ) -> FeatureMatches:
     """Returns a page of search results from the applied features or a project's files."""
     if project is None:
-        return here().search_features(text, **filters, limit=limit, offset=offset)
-    from tondo.app.discovery.service.index import Filters
-    from tondo.app.discovery.service.search import features_in, search_in
+        return current_client().search_features(text, **filters, limit=limit, offset=offset)
+    from tondo.app.discovery.service.index import FeatureFilters
+    from tondo.app.discovery.service.search import index_library, search_index
 
-    with features_in(library(project)) as features:
-        return search_in(features, text, Filters(**filters), limit, offset)
+    with index_library(library(project)) as features:
+        return search_index(features, text, FeatureFilters(**filters), limit, offset)
 
 
 def _show(page: FeatureMatches, offset: int, output: Output, empty_message: str) -> None:

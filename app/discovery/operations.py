@@ -18,14 +18,14 @@ from tondo.app.discovery.results import (
 )
 from tondo.app.discovery.service.describe import describe as describe_in
 from tondo.app.discovery.service.graph import addresses_of
-from tondo.app.discovery.service.index import Filters
-from tondo.app.discovery.service.search import applied_features, search_in
+from tondo.app.discovery.service.index import FeatureFilters
+from tondo.app.discovery.service.search import applied_features, search_index
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import not_found, of_caller
-from tondo.app.operations.project_lookup import homes_in
+from tondo.app.operations.permissions import not_found, scope_to_caller
+from tondo.app.operations.project_lookup import subject_project_lookup
 
 
 @operation("GET", "/features", Role.VIEWER, Scope.CHOSEN)
@@ -42,13 +42,13 @@ def search_features(
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
 ) -> FeatureMatches:
     """Returns the matching features, best match first, and the total count."""
-    filters = Filters(owner, tag, entity, source, deprecated)
+    filters = FeatureFilters(owner, tag, entity, source, deprecated)
     with applied_features(platform) as discovery:
         if who.may(Role.VIEWER, EVERYWHERE):
-            return search_in(discovery, text, filters, limit, offset)
-        matches = search_in(discovery, text, filters)
+            return search_index(discovery, text, filters, limit, offset)
+        matches = search_index(discovery, text, filters)
     with platform.catalog() as catalog:
-        projects = _views(catalog)
+        projects = _projects_by_view(catalog)
     rows = [
         row for row in matches["features"] if who.may(Role.VIEWER, projects.get(row["view"], ""))
     ]
@@ -68,12 +68,14 @@ def describe(
     """
     try:
         with applied_features(platform) as discovery:
-            description = describe_in(discovery, of_caller(platform, who).thing_called(of))
+            description = describe_in(
+                discovery, scope_to_caller(platform, who).resolve_reference(of)
+            )
     except NotFound:
         if who.may(Role.VIEWER, EVERYWHERE):
             raise
         raise not_found("", of) from None
-    if not sees(platform, who)(_lineage_name(description)):
+    if not node_filter(platform, who)(_lineage_name(description)):
         raise not_found("", of)
     if "view" in description:
         add_statistics(platform.home, description)
@@ -103,9 +105,9 @@ def add_statistics(home: Home, description: FeatureDescription | ViewDescription
         description["statistics"] = statistics
 
 
-def sees(platform: Platform, who: Identity) -> Callable[[str], bool]:
+def node_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
     """Returns a predicate for whether the caller can access a lineage node."""
-    project_of = homes_in(platform)
+    project_of = subject_project_lookup(platform)
 
     def is_visible(node: str) -> bool:
         addresses = addresses_of(node)
@@ -117,7 +119,7 @@ def sees(platform: Platform, who: Identity) -> Callable[[str], bool]:
 
 def hide_other_users(platform: Platform, who: Identity, description: Description) -> None:
     """Removes users in projects that the caller cannot access, and counts them instead."""
-    is_visible, hidden = sees(platform, who), 0
+    is_visible, hidden = node_filter(platform, who), 0
     if "services" in description:
         services = description["services"]
         description["services"] = [name for name in services if is_visible(f"service/{name}")]
@@ -131,7 +133,7 @@ def hide_other_users(platform: Platform, who: Identity, description: Description
     description["usersElsewhere"] = hidden + len(deployments) - len(description["deployments"])
 
 
-def _views(catalog: Catalog) -> Mapping[str, str]:
+def _projects_by_view(catalog: Catalog) -> Mapping[str, str]:
     """The project of each view."""
     views = catalog.resources("FeatureView", "RequestView")
     return {each.name: each.project for each in views}

@@ -7,7 +7,7 @@ from typing import Annotated
 from fastapi import Query
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.discovery import operations
 from tondo.app.discovery.results import FeatureDescription, LineageGraph, ViewDescription
 from tondo.app.discovery.service.describe import describe_feature, describe_view
@@ -20,7 +20,7 @@ routes = Routes("Features")
 
 @routes.add("GET", "/views/{view}", Role.VIEWER)
 def show_view(
-    platform: Installed, who: Caller, view: str, feature: str = ""
+    platform: PlatformDep, who: Caller, view: str, feature: str = ""
 ) -> FeatureDescription | ViewDescription:
     """A feature view, or one of its features, with its statistics, lineage and users.
 
@@ -39,10 +39,10 @@ def show_view(
 
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN)
 def lineage(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     of: Annotated[str, Query(description="A node: `feature/VIEW:*` or `column/SOURCE.COLUMN`.")],
 ) -> LineageGraph:
     """Returns the graph of a node's upstream and downstream dependencies."""
     with applied_features(platform) as discovery:
-        return graph_of(discovery.index, of, operations.sees(platform, who))
+        return graph_of(discovery.index, of, operations.node_filter(platform, who))

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import library, pairs, platform
+from tondo.app.client.session import library, parse_pairs, platform
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, aligned, confirm, note, show_one
+from tondo.app.terminal.output import Output, OutputOption, align_columns, confirm, note, show_one
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption
 
@@ -49,24 +49,24 @@ def erase(
     Other entities with the same key are not affected. On a running platform, predictions continue
     while all other work is paused.
     """
-    from tondo.app.erasure.service.audit import failures_recorded, record_attempt
+    from tondo.app.erasure.service.audit import audit_failures, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
     from tondo.app.erasure.service.job import subject_of
     from tondo.app.erasure.service.scope import scope_of
     from tondo.app.installation.audit_log.entries import DRY_RUN
 
     include, exclude = include or [], exclude or []
-    with failures_recorded(platform()):  # without the name, which may be a misplaced key
+    with audit_failures(platform()):  # without the name, which may be a misplaced key
         definitions = library(project)
         with usage():
             name = platform().called("Entity", entity)
-            subject = subject_of(definitions, name, pairs(key, "--key"))
-    with failures_recorded(platform(), name), usage():
+            subject = subject_of(definitions, name, parse_pairs(key, "--key"))
+    with audit_failures(platform(), name), usage():
         scope = scope_of(platform(), definitions, subject, include, exclude)
         plan = scope.data()
     if dry_run:
         record_attempt(platform(), name, DRY_RUN)
-        show_one(plan, output, lambda: _scope_text(plan))
+        show_one(plan, output, lambda: _format_plan(plan))
         return
     options = {"--key": key, "--include": include, "--exclude": exclude}
     options["--project"] = [] if project is None else [str(project)]
@@ -76,7 +76,7 @@ def erase(
     if any(scope.projects):
         note(f"This affects {scope.named()}.")
     if plan["materializeAgain"]:
-        note(_key_values_text(plan["materializeAgain"]))
+        note(_format_materialize_warning(plan["materializeAgain"]))
     if not yes:
         confirm(f"Erase {name} {', '.join(key)} permanently?")
     with progress(f"erase {name}") as advance:
@@ -89,12 +89,12 @@ def erase(
             include=include,
             exclude=exclude,
         )
-    show_one(result, output, lambda: _erase_text(result))
+    show_one(result, output, lambda: _format_result(result))
     if not result["complete"]:
         raise typer.Exit(1)
 
 
-def _scope_text(scope: ErasurePlan) -> str:
+def _format_plan(scope: ErasurePlan) -> str:
     lines = [
         f"projects: {', '.join(scope['projects']) or 'none'}",
         f"tables: {', '.join(scope['tables']) or 'none'}",
@@ -106,20 +106,20 @@ def _scope_text(scope: ErasurePlan) -> str:
     if scope["undecided"]:
         lines.append(f"undecided (use --include or --exclude): {', '.join(scope['undecided'])}")
     if scope["materializeAgain"]:
-        lines.append(_key_values_text(scope["materializeAgain"]))
+        lines.append(_format_materialize_warning(scope["materializeAgain"]))
     if scope["acrossProjects"]:
         lines.append("This erasure needs --across-projects.")
     return "\n".join([*lines, "Nothing was erased."])
 
 
-def _key_values_text(views: list[str]) -> str:
+def _format_materialize_warning(views: list[str]) -> str:
     return (
         f"In {', '.join(views)}, other entities can have the key as a value. "
         "They lose these online features until you materialize again."
     )
 
 
-def _erase_text(result: ErasureResult) -> str:
+def _format_result(result: ErasureResult) -> str:
     proof = f"proof {result['erasure']} (tondo home, erasures/)"
     if result["nothingToDo"]:
         return f"nothing to do: no data about this entity was found; {proof}"
@@ -131,7 +131,7 @@ def _erase_text(result: ErasureResult) -> str:
         if searched["done"]
         else f"not searched byte by byte: {searched['why']}"
     )
-    lines = aligned([["PLACE", "NAME", "ROWS", "HOW"], *cells])
+    lines = align_columns([["PLACE", "NAME", "ROWS", "HOW"], *cells])
     lines += [search, *(f"LEFT: {left}" for left in result["left"])]
     for row in result.get("backups", ()):
         rows = "" if row["rows"] is None else f"{row['rows']:,} rows erased"

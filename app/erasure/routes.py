@@ -5,19 +5,19 @@ from __future__ import annotations
 from functools import partial
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.erasure.results import ErasureRecord
-from tondo.app.erasure.service.proof import proofs, redacted
+from tondo.app.erasure.service.proof import proofs, redact_proof
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.project_lookup import homes_in
+from tondo.app.operations.project_lookup import subject_project_lookup
 
 routes = Routes("Observations")
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN)
-def erasures(platform: Installed, who: Caller) -> list[ErasureRecord]:
+def erasures(platform: PlatformDep, who: Caller) -> list[ErasureRecord]:
     """Lists erasure proofs, newest first."""
-    project_of = homes_in(platform)
+    project_of = subject_project_lookup(platform)
     may_see = partial(who.may, Role.VIEWER)
     visible_proofs = [
         proof
@@ -27,4 +27,6 @@ def erasures(platform: Installed, who: Caller) -> list[ErasureRecord]:
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}
     sees_all = all(map(may_see, projects - {""}))
-    return [proof if sees_all else redacted(proof, may_see) for proof in reversed(visible_proofs)]
+    return [
+        proof if sees_all else redact_proof(proof, may_see) for proof in reversed(visible_proofs)
+    ]

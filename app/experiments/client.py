@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Moment, time_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -16,7 +16,7 @@ else:
     operations = lazy_module("tondo.app.experiments.operations")
 
 
-class ExperimentMethods(Calls):
+class ExperimentMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for experiments."""
 
     def experiment(

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, aligned, cell, note, show_one
+from tondo.app.client.session import current_client
+from tondo.app.terminal.output import Output, OutputOption, align_columns, cell, note, show_one
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
@@ -33,8 +33,8 @@ def report_command(
 ) -> None:
     """Show which arm is better, after checking that the assignment is sound."""
     with progress(f"report {name}"):
-        result = here().experiment(name, until=until, segment=segment)
-    show_one(result, output, lambda: _text(result))
+        result = current_client().experiment(name, until=until, segment=segment)
+    show_one(result, output, lambda: _format_report(result))
     if html is not None:
         from tondo.app.experiments.service.page import write_report
 
@@ -49,7 +49,7 @@ def decide(
     output: OutputOption = Output.table,
 ) -> None:
     """End an experiment, and deploy the version of one of its arms."""
-    result = here().decide(name, arm, reason)
+    result = current_client().decide(name, arm, reason)
     text = (
         f"Experiment/{result['experiment']} has ended, "
         f"and Deployment/{result['deployment']} now targets version {result['version']}"
@@ -63,15 +63,15 @@ def adapt(
     output: OutputOption = Output.table,
 ) -> None:
     """Shift traffic toward the better arms, as a running platform does automatically."""
-    result = here().adapt(name)
+    result = current_client().adapt(name)
     rows = [
         [arm, f"{share:.1%}", cell(result["best"].get(arm))]
         for arm, share in result["shares"].items()
     ]
-    show_one(result, output, lambda: "\n".join(aligned([["ARM", "SHARE", "BEST"], *rows])))
+    show_one(result, output, lambda: "\n".join(align_columns([["ARM", "SHARE", "BEST"], *rows])))
 
 
-def _text(report: ExperimentReport) -> str:
+def _format_report(report: ExperimentReport) -> str:
     ratio = report["sampleRatio"]
     header = ["ARM", "VERSIONS", "UNITS", *(["SHARE"] if ratio is not None else [])]
     arms = [
@@ -79,11 +79,11 @@ def _text(report: ExperimentReport) -> str:
         for arm in report["arms"]
     ]
     lines = [decision["text"] for decision in report["decisions"]]
-    lines += ["", *aligned([header, *(row[: len(header)] for row in arms)])]
+    lines += ["", *align_columns([header, *(row[: len(header)] for row in arms)])]
     comparisons = [*report["metrics"], *report["segments"]]
     if comparisons:
         names = ["METRIC", "ARM", "SEGMENT", "UNITS", "CONTROL", "DIFFERENCE", "LOW", "HIGH", "P"]
-        lines += ["", *aligned([names, *map(_cells, comparisons)])]
+        lines += ["", *align_columns([names, *map(_cells, comparisons)])]
     return "\n".join(lines)
 
 

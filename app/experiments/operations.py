@@ -12,8 +12,8 @@ from tondo.app.experiments.service.deciding import adapt, decide
 from tondo.app.experiments.service.report import report
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
-from tondo.app.operations.permissions import check_alias_owner, refuse_without
-from tondo.app.times import read_moment
+from tondo.app.operations.permissions import check_alias_owner, require_role
+from tondo.app.times import parse_time
 from tondo.features.system.progress import no_progress
 
 
@@ -31,7 +31,7 @@ def experiment_report(
     platform: Platform, experiment: str, until: str = "", segment: str = ""
 ) -> ExperimentReport:
     """Compares the arms of an experiment, after checking that the assignment is sound."""
-    end = read_moment(until) if until else None
+    end = parse_time(until) if until else None
     return report(platform, experiment, no_progress, end, segment)
 
 
@@ -43,7 +43,7 @@ def decide_experiment(
     with platform.catalog() as catalog:
         spec = ExperimentSpec.model_validate(catalog.get("Experiment", experiment).resource.spec)
         deployment, served = deployment_of(spec.model, catalog.list("Deployment"))
-    refuse_without(who, Role.OWNER, deployment.resource.project)
+    require_role(who, Role.OWNER, deployment.resource.project)
     check_alias_owner(platform, who, served)
     return decide(platform, experiment, request.arm, request.reason)
 

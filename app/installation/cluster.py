@@ -17,7 +17,7 @@ import psutil
 from tondo.app.access.keys import write_private
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation import entry_point
-from tondo.features.system.ray_internals import mute_warnings, stay_disconnected, unlisted
+from tondo.features.system.ray_internals import hidden_namespace, mute_warnings, stay_disconnected
 
 NAMESPACE = "tondo"
 LOOPBACK_ONLY = {
@@ -60,7 +60,7 @@ class Cluster:
         return {} if self.owned else {"TONDO_HOME": self.home}
 
     @property
-    def for_rays_commands(self) -> dict[str, str]:
+    def ray_cli_environment(self) -> dict[str, str]:
         """The environment variables for using Ray's CLI with this cluster, excluding the token.
 
         ``ray status`` and ``ray memory`` need Ray's address. ``ray job`` and ``ray summary`` need
@@ -140,7 +140,7 @@ def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
     return ray
 
 
-def connected(cluster: Cluster | None) -> Cluster:
+def require_connection(cluster: Cluster | None) -> Cluster:
     """Connects this process to the cluster and returns it. Raises Unavailable if it is down."""
     if cluster is None or not cluster.alive():
         raise Unavailable("the platform is down", "Run `tondo up`.")
@@ -156,7 +156,7 @@ def _namespace(cluster: Cluster) -> str:
     which its other users should see.
     """
     is_listed = in_ray_job() or not (entry_point.is_command and cluster.owned)
-    return NAMESPACE if is_listed else unlisted(NAMESPACE)
+    return NAMESPACE if is_listed else hidden_namespace(NAMESPACE)
 
 
 def actor_names(ray: Any) -> list[str]:
@@ -172,10 +172,10 @@ def quiet_ray() -> None:
     logging.getLogger("ray").setLevel(_ray_level())
     if entry_point.is_command:
         # Importing Serve resets the level of its logger, and may happen later. A filter stays.
-        logging.getLogger("ray.serve").addFilter(_is_wanted)
+        logging.getLogger("ray.serve").addFilter(_meets_log_level)
 
 
-def _is_wanted(record: logging.LogRecord) -> bool:
+def _meets_log_level(record: logging.LogRecord) -> bool:
     return record.levelno >= _ray_level()
 
 

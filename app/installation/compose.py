@@ -20,11 +20,11 @@ from tondo.app.catalog.definitions import library_of, views_in
 from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, lent_views
 from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import Defined, readers_in
+from tondo.app.catalog.view_versions import ActiveDefinitions, readers_in
 from tondo.app.installation.cluster import Cluster, running_cluster
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import bring_near, without_home
+from tondo.app.installation.other_nodes import nodes_without_home, sync_home
 from tondo.app.installation.settings import (
     OnlineSettings,
     Settings,
@@ -39,7 +39,7 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
-from tondo.features.offline.lake_place import LakePlace, former_places
+from tondo.features.offline.lake_place import LakeLocation, previous_locations
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.serving.models.desired import load_state, save_state
 from tondo.training.gallery.database_file import SqliteFile
@@ -47,14 +47,14 @@ from tondo.training.gallery.database_file import SqliteFile
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
     from tondo.features.offline.iceberg.publishing import Publisher
-    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.offline.upkeep import MaintainedLake
     from tondo.features.online.cassandra import Database
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
     from tondo.features.stream.kafka import Access
     from tondo.features.stream.log import EventLog
     from tondo.features.stream.snapshots import Snapshots
-    from tondo.features.stream.topics.place import TopicPlace
+    from tondo.features.stream.topics.place import TopicAddress
     from tondo.features.stream.topics.reader import TopicReader
     from tondo.features.system.storage import Storage
     from tondo.serving.tracing.tracer import Traces
@@ -66,12 +66,12 @@ if TYPE_CHECKING:
 
 _EXCHANGE = "exchange"
 """The object storage folder for temporary files that running tasks exchange."""
-_FAILURES = 3
+_BREAKER_FAILURES = 3
 """Consecutive failures of the online store after which its circuit opens."""
-_PATIENCE = 20 * MILLISECOND
+_BREAKER_GRACE_US = 20 * MILLISECOND
 """How long failed calls may take before the circuit opens; healthy ones take a fraction of it."""
-_COPIED_EVERY_S = 300
-_READ_LIMITS_S = (0.35, 0.09, 0.035)
+_COPY_INTERVAL_S = 300
+_READ_TIMEOUTS_S = (0.35, 0.09, 0.035)
 """Timeouts for requests with a deadline of 1 s, 250 ms or 100 ms."""
 
 
@@ -105,28 +105,28 @@ class Platform:
         return running_cluster(self.home.cluster)
 
     @property
-    def lake_place(self) -> LakePlace:
+    def lake_location(self) -> LakeLocation:
         """The location of the lake's tables and catalog."""
         storage, state = self.settings.storage.url.rstrip("/"), self.settings.state.sqlalchemy_uri
-        return LakePlace(self.home.lake.absolute(), storage and f"{storage}/lake", state)
+        return LakeLocation(self.home.lake.absolute(), storage and f"{storage}/lake", state)
 
     @property
     def has_lake(self) -> bool:
         """Whether there may be tables; opening a lake would create its catalog."""
         return bool(self.settings.state.url) or self.home.lake.exists()
 
-    def lake(self) -> KeptLake:
+    def lake(self) -> MaintainedLake:
         """Opens the Iceberg lake."""
         from tondo.features.offline.iceberg import IcebergLake
 
-        return IcebergLake(self.lake_place, self.clock)
+        return IcebergLake(self.lake_location, self.clock)
 
     def publisher(self) -> Publisher:
         """Returns a publisher for the external Iceberg catalog named by ``lake.catalog``."""
         from tondo.features.offline.iceberg import IcebergLake
 
         settings = self.settings.lake
-        lake = IcebergLake(self.lake_place, self.clock)
+        lake = IcebergLake(self.lake_location, self.clock)
         return lake.publisher(settings.catalog, settings.catalog_prefix)
 
     def online(self) -> OnlineStore:
@@ -157,7 +157,7 @@ class Platform:
 
         is_stored = bool(self.settings.storage.url)
         copy = CopiedStore(self._storage(self.home.outage) if is_stored else self.home.outage)
-        copy.follow(_COPIED_EVERY_S)
+        copy.follow(_COPY_INTERVAL_S)
         return copy
 
     def share_outage_store(self) -> None:
@@ -220,7 +220,11 @@ class Platform:
         settings = self.settings.online
         slow_us = int(settings.deadline_s * SECOND) // 4
         breaker = Breaker(
-            self.clock, failures=_FAILURES, slow_us=slow_us, patience_us=_PATIENCE, probes=2
+            self.clock,
+            failures=_BREAKER_FAILURES,
+            slow_us=slow_us,
+            patience_us=_BREAKER_GRACE_US,
+            probes=2,
         )
         clients = redis_with_limits(settings) if settings.store == "redis" else ()
         return GuardedReads(TimelyReads(self.online(), clients), breaker)
@@ -261,7 +265,7 @@ class Platform:
         from tondo.features.stream.snapshots import StorageMarks
         from tondo.training.stored import StoredArtifacts
 
-        files, marks = self._stored(folder / "files"), self._storage(folder / "marks")
+        files, marks = self._remote_folders(folder / "files"), self._storage(folder / "marks")
         stored = Snapshots(folder, StoredArtifacts(files), StorageMarks(marks))
         if folder.exists():  # local snapshots that predate object storage
             stored.take_over(local)
@@ -270,7 +274,7 @@ class Platform:
 
     def exchange(self) -> str:
         """Returns the URL through which tasks exchange files, or "" if all nodes share a disk."""
-        if not self.settings.storage.url or not without_home(self.home):
+        if not self.settings.storage.url or not nodes_without_home(self.home):
             return ""
         return f"{self.settings.storage.url.rstrip('/')}/{_EXCHANGE}"
 
@@ -294,12 +298,12 @@ class Platform:
         if self.settings.storage.url:
             from tondo.training.stored import StoredArtifacts
 
-            return StoredArtifacts(self._stored(self.home.artifacts))
+            return StoredArtifacts(self._remote_folders(self.home.artifacts))
         from tondo.training.artifacts import LocalArtifacts
 
         return LocalArtifacts(self.home.artifacts)
 
-    def _stored(self, folder: Path) -> StoredFolders:
+    def _remote_folders(self, folder: Path) -> StoredFolders:
         """Returns the object storage counterpart of a home folder, with a local cache."""
         from tondo.training.stored import NearCopies, StoredFolders
 
@@ -371,20 +375,20 @@ class Platform:
         """Resolves a user-supplied resource name to its stored name."""
         return self.names(space).meant(space, text, self.project)
 
-    def model_called(self, name: str) -> str:
+    def resolve_model(self, name: str) -> str:
         """Resolves a project-relative model name to its globally unique name."""
         return self.called(MODEL, name) if self.project else name
 
-    def label_called(self, ref: str) -> str:
+    def resolve_label(self, ref: str) -> str:
         """Resolves the source name in a ``source:column`` label reference."""
         source, colon, column = ref.partition(":")
         return f"{self.called('Source', source)}{colon}{column}"
 
-    def features_called(self, refs: str) -> str:
+    def resolve_features(self, refs: str) -> str:
         """Resolves a feature service name, or references such as ``view:feature,view:*``."""
         return self.names("FeatureService", VIEW).features(refs, self.project)
 
-    def thing_called(self, ref: str) -> str:
+    def resolve_reference(self, ref: str) -> str:
         """Resolves a reference to a feature service, view, ``view:feature`` or source."""
         return self.names("FeatureService", VIEW, "Source").thing(ref, self.project)
 
@@ -395,10 +399,10 @@ class Platform:
             library = library_of(resources, catalog.replaced("FeatureView"))
         return self.with_table_schemas(library)
 
-    def defined(self) -> Defined:
+    def defined(self) -> ActiveDefinitions:
         """The library, with the readers of replaced view versions."""
         with self.catalog() as catalog, self.gallery() as gallery:
-            return Defined(self.library(), readers_in(catalog, gallery))
+            return ActiveDefinitions(self.library(), readers_in(catalog, gallery))
 
     def known_views(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""
@@ -426,9 +430,9 @@ class Platform:
         from tondo.features.offline.lake import source_table
 
         if source.at is not None:
-            from tondo.features.outside.table import open_outside
+            from tondo.features.outside.table import open_external
 
-            open_outside(source).check()
+            open_external(source).check()
         if self._has_table(source):
             self.lake().describe(source.table).spec.lacking(source_table(source))
         stream = source.stream
@@ -462,7 +466,7 @@ def copy_tables(source: Platform, target: Platform, report: Callable[[str], None
     """Copies one installation's lake to another, replacing the target's tables."""
     from tondo.features.offline.iceberg import IcebergLake, copy_lake
 
-    copy_lake(IcebergLake(source.lake_place, source.clock), target.lake_place, report)
+    copy_lake(IcebergLake(source.lake_location, source.clock), target.lake_location, report)
 
 
 @functools.cache
@@ -487,7 +491,7 @@ def redis_with_limits(settings: OnlineSettings) -> list[tuple[int, OnlineReads]]
 
     The wait is twice the client's timeout: it applies to connecting and to reading.
     """
-    limits = (limit for limit in _READ_LIMITS_S if limit < settings.deadline_s)
+    limits = (limit for limit in _READ_TIMEOUTS_S if limit < settings.deadline_s)
     return [
         (int(2 * limit * SECOND), redis_store(settings.model_copy(update={"deadline_s": limit})))
         for limit in limits
@@ -524,12 +528,12 @@ def _check_log(folder: Path, settings: StreamSettings) -> None:
     Raises Conflict if the backend has changed: workers would resume at their old offsets and
     silently skip events in the new log.
     """
-    from tondo.features.system.files import fixed
+    from tondo.features.system.files import read_or_create
 
     is_embedded = settings.log == "embedded"
     log = "embedded" if is_embedded else f"{settings.log}, {settings.log_prefix}{folder.name}"
     was_embedded = (folder / "partitions").exists()  # earlier versions kept no record
-    recorded = fixed(folder / "kept-by", "embedded" if was_embedded else log)
+    recorded = read_or_create(folder / "kept-by", "embedded" if was_embedded else log)
     if recorded != log:
         raise Conflict(
             f"stream {folder.name!r} has its events in another log: {recorded}, not {log}",
@@ -538,12 +542,12 @@ def _check_log(folder: Path, settings: StreamSettings) -> None:
         )
 
 
-def kafka_topic(settings: StreamSettings, address: TopicPlace, group: str) -> TopicReader:
+def kafka_topic(settings: StreamSettings, address: TopicAddress, group: str) -> TopicReader:
     """Returns a reader for an external Kafka topic, using consumer group ``group``."""
-    from tondo.features.stream.kafka.connection import Connection
+    from tondo.features.stream.kafka.connection import KafkaConnection
     from tondo.features.stream.topics.reader import TopicReader
 
-    connection = Connection(address.servers, settings.log_timeout_s, _kafka_access(settings))
+    connection = KafkaConnection(address.servers, settings.log_timeout_s, _kafka_access(settings))
     return TopicReader(connection, address.topic, group)
 
 
@@ -605,7 +609,7 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
     settings, file = load_settings(config, environ), config_file(config, environ)
     cluster = running_cluster(Home(settings.home).cluster)
     if cluster is None:
-        return _relocated(Platform(settings, config=file))
+        return _relocate_if_moved(Platform(settings, config=file))
     os.environ.update(cluster.environment)
     recorded = recorded_settings(cluster.settings, cluster.home)
     return Platform(
@@ -615,29 +619,29 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
 
 def platform_at(home: Path) -> Platform:
     """The installation at a home directory, for processes of its cluster, on any node."""
-    bring_near(Home(home))
+    sync_home(Home(home))
     cluster = running_cluster(Home(home).cluster)
     if cluster is None:
-        return _relocated(Platform(load_settings().model_copy(update={"home": home})))
+        return _relocate_if_moved(Platform(load_settings().model_copy(update={"home": home})))
     return Platform(recorded_settings(cluster.settings, cluster.home))
 
 
-def _relocated(platform: Platform) -> Platform:
+def _relocate_if_moved(platform: Platform) -> Platform:
     """Updates recorded paths if the home was moved or copied; returns the installation."""
 
     def on_moved(former: str) -> None:
         if former.startswith("file://"):
-            _take_along(platform, Path(former.removeprefix("file://")).parent)
+            _rewrite_paths(platform, Path(former.removeprefix("file://")).parent)
 
     with suppress(sqlite3.Error, DamagedData, Unavailable):  # opening the lake reports it
-        if former_places(platform.lake_place):
+        if previous_locations(platform.lake_location):
             from tondo.features.offline.iceberg import IcebergLake
 
-            IcebergLake(platform.lake_place, platform.clock, on_moved)
+            IcebergLake(platform.lake_location, platform.clock, on_moved)
     return platform
 
 
-def _take_along(platform: Platform, old_home: Path) -> None:
+def _rewrite_paths(platform: Platform, old_home: Path) -> None:
     """Rewrites stored paths after the home has moved, if the new paths exist.
 
     This includes the package paths that replicas load at startup, before the control loop's first
@@ -650,17 +654,19 @@ def _take_along(platform: Platform, old_home: Path) -> None:
             projects = []
             for stored in catalog.list():
                 origin = stored.resource.origin
-                if (path := _moved(origin, old_home, home.root)) != origin:
+                if (path := _rebase_path(origin, old_home, home.root)) != origin:
                     projects.append(Put(replace(stored.resource, origin=path), stored.version))
             catalog.write(projects, actor=f"moved from {old_home}")
     with suppress(DamagedData):  # a replica reports it, and waits for the control loop
         state = load_state(home.serving_state)
         if state is not None:
-            models = (replace(m, path=_moved(m.path, old_home, home.root)) for m in state.models)
+            models = (
+                replace(m, path=_rebase_path(m.path, old_home, home.root)) for m in state.models
+            )
             save_state(home.serving_state, replace(state, models=tuple(models)))
 
 
-def _moved(recorded: str, old_home: Path, new_home: Path) -> str:
+def _rebase_path(recorded: str, old_home: Path, new_home: Path) -> str:
     """Rebases a path from the old home to the new one; unchanged if the result does not exist."""
     if not recorded:
         return recorded

@@ -21,13 +21,13 @@ def project_here(folder: Path | None = None) -> str:
         for folder in (start, *start.parents):
             for file in PROJECT_FILES:
                 if (folder / file).is_file():
-                    return _name_in(folder / file)
+                    return _read_project_name(folder / file)
     except (OSError, UnicodeDecodeError, yaml.YAMLError):
         pass  # `tondo apply` reports the error
     return ""
 
 
-def _name_in(file: Path) -> str:
+def _read_project_name(file: Path) -> str:
     for document in yaml.load_all(file.read_text(encoding="utf-8"), Loader):
         if isinstance(document, dict) and document.get("kind") == "Project":
             metadata = document.get("metadata")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import psutil
 
-_LOCAL = (
+_LOCAL_FILE_SYSTEMS = (
     "apfs", "bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "fuseblk", "hfs", "jfs",
     "overlay", "ramfs", "reiserfs", "tmpfs", "ufs", "xfs", "zfs",
 )  # fmt: skip
@@ -19,4 +19,4 @@ def is_shared(folder: Path) -> bool:
         # If two file systems share a mount point, the later mount hides the earlier one.
         if path.is_relative_to(mount.mountpoint) and len(mount.mountpoint) >= len(disk[0]):
             disk = mount.mountpoint, mount.fstype
-    return disk[1] not in _LOCAL
+    return disk[1] not in _LOCAL_FILE_SYSTEMS

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-LEAST_FREE = 2 * 2**30
+MIN_FREE_BYTES = 2 * 2**30
 """The recommended minimum free space on the home's disk, in bytes."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _HomePath:
     """A path in the home."""
 
     path: str
@@ -30,81 +30,81 @@ class Home:
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
         return self.root
 
-    lake = _Place("lake")
+    lake = _HomePath("lake")
     """Iceberg warehouse and its catalog."""
-    online = _Place("online")
+    online = _HomePath("online")
     """LMDB files of the online store."""
-    outage = _Place("outage")
+    outage = _HomePath("outage")
     """Snapshots of features for outages of the online store."""
-    log = _Place("log")
+    log = _HomePath("log")
     """Event logs: ``<stream>/<partition>``."""
-    stream = _Place("stream")
+    stream = _HomePath("stream")
     """Checkpoints of the stream workers."""
-    snapshots = _Place("snapshots")
+    snapshots = _HomePath("snapshots")
     """Copies of the stream workers' checkpoints, for all nodes."""
-    gallery = _Place("gallery/gallery.db")
+    gallery = _HomePath("gallery/gallery.db")
     """The model registry's database."""
-    catalog = _Place("control/catalog.db")
+    catalog = _HomePath("control/catalog.db")
     """The catalog of resources and definitions."""
-    changes = _Place("control/changes.jsonl")
+    changes = _HomePath("control/changes.jsonl")
     """The audit log for changes that do not create a resource or version."""
-    features_index = _Place("control/features.db")
+    features_index = _HomePath("control/features.db")
     """The index of the catalog's features; rebuilt if missing."""
-    levels = _Place("control/levels.db")
+    levels = _HomePath("control/levels.db")
     """Request outcome counts per model, for SLOs."""
-    inputs = _Place("control/inputs.db")
+    inputs = _HomePath("control/inputs.db")
     """Histograms of each model's inputs and predictions."""
-    alerts = _Place("control/alerts.db")
+    alerts = _HomePath("control/alerts.db")
     """Alerts, and which of them are silenced."""
-    outbox = _Place("control/outbox.db")
+    outbox = _HomePath("control/outbox.db")
     """Alert notifications, per receiver."""
-    services = _Place("control/services.json")
+    services = _HomePath("control/services.json")
     """The optional services that run whenever the platform does."""
-    artifacts = _Place("artifacts")
+    artifacts = _HomePath("artifacts")
     """Packages by digest."""
-    copies = _Place("copies")
+    copies = _HomePath("copies")
     """This node's object storage cache; fetched again if missing."""
-    keys = _Place("keys/keys.json")
+    keys = _HomePath("keys/keys.json")
     """API keys by digest."""
-    operator_key = _Place("keys/operator")
+    operator_key = _HomePath("keys/operator")
     """The command line's own key, mode 0600."""
-    signing_key = _Place("keys/signing")
+    signing_key = _HomePath("keys/signing")
     """The private key that signs exported model versions, mode 0600."""
-    run = _Place("run")
+    run = _HomePath("run")
     """Runtime state: pids, locks, the cluster record, logs."""
-    copied = _Place("run/copied")
+    copied = _HomePath("run/copied")
     """A marker that this node holds only a copy of another node's home."""
-    ray_log = _Place("run/ray.log")
+    ray_log = _HomePath("run/ray.log")
     """The output of the Ray head."""
-    cluster = _Place("run/cluster.json")
+    cluster = _HomePath("run/cluster.json")
     """The record of the cluster that ``up`` started or joined."""
-    serving_state = _Place("run/serving.json")
+    serving_state = _HomePath("run/serving.json")
     """The models that the control loop last sent to the replicas."""
-    alert_checks = _Place("run/alert-checks.json")
+    alert_checks = _HomePath("run/alert-checks.json")
     """When the control loop last checked for alerts, and which checks have no result."""
-    jobs = _Place("run/jobs")
+    jobs = _HomePath("run/jobs")
     """The background jobs that are running, or whose last attempt failed."""
-    spool = _Place("run/predictions")
+    spool = _HomePath("run/predictions")
     """Prediction records on their way to the lake."""
-    work = _Place("run/work")
+    work = _HomePath("run/work")
     """Uploads and results for the control API's background operations."""
-    training = _Place("runs")
+    training = _HomePath("runs")
     """Folders of training runs."""
-    steps = _Place("steps")
+    steps = _HomePath("steps")
     """Outputs of training steps; recomputed if missing."""
-    training_sets = _Place("training-sets")
+    training_sets = _HomePath("training-sets")
     """Joined training sets and their records."""
-    statistics = _Place("statistics")
+    statistics = _HomePath("statistics")
     """Statistics of the features, one file per view."""
-    checks = _Place("checks")
+    checks = _HomePath("checks")
     """The last comparison of each service's served values: its time and result."""
-    erasures = _Place("erasures")
+    erasures = _HomePath("erasures")
     """Proofs of erasure."""
-    gateway = _Place("llm/gateway.yaml")
+    gateway = _HomePath("llm/gateway.yaml")
     """The configuration of the GenAI Gateway."""
-    provider_secrets = _Place("run/provider-secrets.json")
+    provider_secrets = _HomePath("run/provider-secrets.json")
     """Provider secrets that the gateway configuration references, mode 0600."""
-    tracking = _Place("mlflow")
+    tracking = _HomePath("mlflow")
     """The runs and artifacts of MLflow's clients."""
-    reports = _Place("reports")
+    reports = _HomePath("reports")
     """Human-readable reports written by commands."""

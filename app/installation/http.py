@@ -14,7 +14,7 @@ from tondo.serving.errors import ServerError
 if TYPE_CHECKING:
     import httpx
 
-_SECONDS = 30.0
+_TIMEOUT_S = 30.0
 _JSON = {"Content-Type": "application/json"}
 _ERRORS: Mapping[int, type[TondoError]] = {
     400: BadInput,
@@ -43,7 +43,7 @@ def open_client(platform: Platform) -> Iterator[httpx.Client]:
     # Requests for a tier with dedicated replicas are redirected to another path.
     with httpx.Client(
         base_url=cluster.http,
-        timeout=_SECONDS,
+        timeout=_TIMEOUT_S,
         headers=headers,
         follow_redirects=True,
         trust_env=False,
@@ -51,7 +51,7 @@ def open_client(platform: Platform) -> Iterator[httpx.Client]:
         yield client
 
 
-def ask_service(platform: Platform, path: str, body: Any) -> Any:
+def post_to_service(platform: Platform, path: str, body: Any) -> Any:
     """Posts JSON to the service and returns the decoded response; raises on an error status.
 
     Raises Unavailable if the service is not responding.
@@ -67,11 +67,11 @@ def ask_service(platform: Platform, path: str, body: Any) -> Any:
                 f"{client.base_url} is not responding: {error}", "Run: tondo status"
             ) from error
     if response.status_code >= 400:
-        raise problem(response)
+        raise error_from_response(response)
     return response.json()
 
 
-def problem(response: Any) -> TondoError:
+def error_from_response(response: Any) -> TondoError:
     """Converts an HTTP error response to the matching TondoError."""
     try:
         problem = response.json()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import Settings
-from tondo.features.system.extras import EXTRAS, how_to_install, is_missing
+from tondo.features.system.extras import EXTRAS, is_missing, module_install_hint
 
 _CLIENTS = {
     "cassandra": "cassandra",
@@ -18,19 +18,19 @@ _CLIENTS = {
 
 def missing_clients(settings: Settings) -> Iterator[SettingsError]:
     """An error for each setting that cannot work, because its client is not installed."""
-    for setting, module in _required(settings):
+    for setting, module in _required_modules(settings):
         if is_missing(module):
             what = f"{setting} needs the module {module}, which is not installed"
-            yield SettingsError(what, how_to_install(module))
+            yield SettingsError(what, module_install_hint(module))
 
 
 def required_extras(settings: Settings) -> frozenset[str]:
     """Returns the package extras that provide the clients for the configured servers."""
-    modules = (module for _, module in _required(settings))
+    modules = (module for _, module in _required_modules(settings))
     return frozenset(EXTRAS[module.partition(".")[0]] for module in modules)
 
 
-def _required(settings: Settings) -> Iterator[tuple[str, str]]:
+def _required_modules(settings: Settings) -> Iterator[tuple[str, str]]:
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
     for setting, value in stores.items():
         if value in _CLIENTS:

@@ -10,12 +10,12 @@ from tondo.app.installation.settings import CONFIG_VARIABLE, Settings
 
 LOCAL = "/var/tmp/tondo"
 """The folder for HAProxy's sockets, whose paths have at most 97 characters."""
-_WITHOUT_HEAD = "RAY_gcs_rpc_server_reconnect_timeout_s"
+_RECONNECT_TIMEOUT_VARIABLE = "RAY_gcs_rpc_server_reconnect_timeout_s"
 
 
 def node_environment(settings: Settings) -> dict[str, str]:
     """The variables that all machines of a cluster share."""
-    from tondo.serving.environment import SEVERAL_NODES, serve_environment
+    from tondo.serving.environment import MULTI_NODE_ENV, serve_environment
 
     serving = settings.serving
     serve = serve_environment(
@@ -24,7 +24,7 @@ def node_environment(settings: Settings) -> dict[str, str]:
         stats_port=serving.haproxy_stats_port,
         ports=(serving.first_replica_port, serving.last_replica_port),
     )
-    return {**SEVERAL_NODES, **serve, "RAY_USAGE_STATS_ENABLED": "0"}
+    return {**MULTI_NODE_ENV, **serve, "RAY_USAGE_STATS_ENABLED": "0"}
 
 
 def machine_environment(settings: Settings, config: Path | None) -> dict[str, str]:
@@ -39,7 +39,7 @@ def machine_environment(settings: Settings, config: Path | None) -> dict[str, st
         raise SettingsError(what, "Start Ray as that user, or remove the folder.")
     variables = node_environment(settings)
     # `ray down` stops only the head. With Ray's default timeout, workers exit within a minute.
-    del variables[_WITHOUT_HEAD]
+    del variables[_RECONNECT_TIMEOUT_VARIABLE]
     variables["RAY_AUTH_MODE"] = os.environ.get("RAY_AUTH_MODE", "token")
     variables["TONDO_HOME"] = str(settings.home)
     if file := config or os.environ.get(CONFIG_VARIABLE):

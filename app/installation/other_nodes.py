@@ -16,18 +16,18 @@ from typing import Any
 
 import orjson
 
-from tondo.app.access.keys import locked, write_private
+from tondo.app.access.keys import exclusive_file_lock, write_private
 from tondo.app.errors import Conflict
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
-from tondo.features.system.ray_internals import SharedValues, is_selected
+from tondo.features.system.ray_internals import SharedValues, matches_selector
 
 _SHARED = SharedValues(b"tondo")
 _CLUSTER, _LATEST = "cluster", "latest"
 _POLL_S = 0.5
 _HEAD = "node:__internal_head__"
 """The Ray resource that only the head node has."""
-_PRESENT = 0.001
+_PIN_AMOUNT = 0.001
 """A nominal resource amount, used only to pin a task or actor to a node."""
 _log = logging.getLogger("tondo.nodes")
 
@@ -37,25 +37,25 @@ def job_secret_file(home: Home) -> Path:
     return home.run / "job-secret"
 
 
-def _published(home: Home) -> dict[str, Path]:
+def _replicated_files(home: Home) -> dict[str, Path]:
     """The files that other nodes read, by their names in Ray."""
     files = (home.cluster, home.keys, home.serving_state, job_secret_file(home))
     return {file.relative_to(home.root).as_posix(): file for file in files}
 
 
-class Publisher:
+class HomePublisher:
     """Publishes changed home files to the other nodes."""
 
     def __init__(self, home: Home) -> None:
-        self._files = _published(home)
+        self._files = _replicated_files(home)
         self._published: dict[str, tuple[int, int]] = {}
-        self._telling = threading.Lock()
+        self._lock = threading.Lock()
 
     def tell(self) -> None:
         """Publishes the files that have changed since the last call, if there are other nodes."""
-        if claimed() is None:
+        if announced_cluster_id() is None:
             return
-        with self._telling:
+        with self._lock:
             changed = False
             for name, file in self._files.items():
                 with suppress(FileNotFoundError):
@@ -68,11 +68,11 @@ class Publisher:
                 _SHARED.put(_LATEST, repr(sorted(self._published.items())).encode())
 
 
-class Follower:
+class HomeFollower:
     """Keeps this node's copies of the published files up to date."""
 
     def __init__(self, home: Home) -> None:
-        self._files = _published(home)
+        self._files = _replicated_files(home)
         self._copied = home.copied
         self._latest = b""
 
@@ -90,25 +90,25 @@ class Follower:
         self._latest = latest
 
 
-def claim(cluster: str) -> None:
+def announce_cluster(cluster: str) -> None:
     """Announces to other nodes that the platform is up with the given cluster id."""
     _SHARED.put(_CLUSTER, cluster.encode())
 
 
-def disown() -> None:
+def withdraw_cluster() -> None:
     """Tells other nodes that the platform is down."""
     _SHARED.remove(_CLUSTER)
 
 
-def claimed() -> str | None:
+def announced_cluster_id() -> str | None:
     """Returns the announced cluster id, or None if the home is not being replicated."""
     cluster = _SHARED.get(_CLUSTER)
     return None if cluster is None else cluster.decode()
 
 
-def without_home(home: Home) -> dict[str, str]:
+def nodes_without_home(home: Home) -> dict[str, str]:
     """Maps the address of each live node that does not share the home to its node id."""
-    if is_shared(home.root) or claimed() is None:
+    if is_shared(home.root) or announced_cluster_id() is None:
         return {}
     nodes = [node for node in _nodes() if node["Alive"]]
     heads = {node["NodeManagerAddress"] for node in nodes if _HEAD in node["Resources"]}
@@ -116,35 +116,40 @@ def without_home(home: Home) -> dict[str, str]:
     return {node["NodeManagerAddress"]: node["NodeID"] for node in others}
 
 
-def beside(home: Home) -> dict[str, Any]:
+def home_placement(home: Home) -> dict[str, Any]:
     """Returns Ray options that pin work to the home's node; empty if all nodes share the home."""
-    is_everywhere = is_shared(home.root) or claimed() is None
-    return {} if is_everywhere else {"resources": {_HEAD: _PRESENT}}
+    is_everywhere = is_shared(home.root) or announced_cluster_id() is None
+    return {} if is_everywhere else {"resources": {_HEAD: _PIN_AMOUNT}}
 
 
-def kept_near(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
+def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
     """Returns task options that schedule the task on a node with access to the home.
 
     Raises Conflict if that node lacks the requested resources, since the task would never start.
     """
-    if not without_home(home):
+    if not nodes_without_home(home):
         return dict(options)
     node = next(node for node in _nodes() if node["Alive"] and _HEAD in node["Resources"])
     kind = options.get("accelerator_type")
     required = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
-    required |= {"memory": options.get("memory", 0), f"accelerator_type:{kind}": kind and _PRESENT}
+    required |= {
+        "memory": options.get("memory", 0),
+        f"accelerator_type:{kind}": kind and _PIN_AMOUNT,
+    }
     missing = [
         name for name, size in required.items() if size and size > node["Resources"].get(name, 0)
     ]
     selector = options.get("label_selector", {})
-    labels = [f"{n}={value}" for n, value in selector.items() if not is_selected(node, {n: value})]
+    labels = [
+        f"{n}={value}" for n, value in selector.items() if not matches_selector(node, {n: value})
+    ]
     if missing or labels:
         names = ", ".join(missing + labels)
         raise Conflict(
             f"the head node, which stores the platform's files, lacks {names}",
             "Use a larger head node, or set TONDO_HOME to a folder that all nodes share.",
         )
-    return {**options, **beside(home)}
+    return {**options, **home_placement(home)}
 
 
 def has_home(home: Home) -> bool:
@@ -156,25 +161,25 @@ def has_home(home: Home) -> bool:
     }
 
 
-def bring_near(home: Home) -> None:
+def sync_home(home: Home) -> None:
     """Copies the published files, unless this process reads the home itself."""
-    if not _is_connected() or (cluster := claimed()) is None or is_shared(home.root):
+    if not _is_connected() or (cluster := announced_cluster_id()) is None or is_shared(home.root):
         return
-    with moving(home):
-        if not (has_home(home) and _is_of(home, cluster)):
+    with home_ownership_lock(home):
+        if not (has_home(home) and _is_primary_home(home, cluster)):
             home.copied.touch()
-            Follower(home).look()
+            HomeFollower(home).look()
 
 
 @contextmanager
-def moving(home: Home) -> Iterator[None]:
+def home_ownership_lock(home: Home) -> Iterator[None]:
     """Holds the lock for switching this node's home between primary and copy."""
     home.run.mkdir(parents=True, exist_ok=True)
-    with locked(home.run / "copied.lock"):
+    with exclusive_file_lock(home.run / "copied.lock"):
         yield
 
 
-def _is_of(home: Home, cluster: str) -> bool:
+def _is_primary_home(home: Home, cluster: str) -> bool:
     """Returns whether this disk holds the given cluster's primary home."""
     with suppress(OSError, ValueError, KeyError):
         recorded: str = orjson.loads(home.cluster.read_bytes())["id"]
@@ -182,7 +187,7 @@ def _is_of(home: Home, cluster: str) -> bool:
     return False
 
 
-def keep(
+def run_periodically(
     work: Callable[[], object],
     every_s: float = _POLL_S,
     problem: str = "cannot copy the home's files",

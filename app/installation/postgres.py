@@ -15,13 +15,17 @@ from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.installation.postgres_foundation import FOUNDATION
-from tondo.app.installation.postgres_link import Link, connected, lent
-from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
+from tondo.app.installation.postgres_link import (
+    PostgresConnection,
+    open_connection,
+    shared_session_error,
+)
+from tondo.training.gallery.database import Connection, Database, DialectSql, QueryCursor, Upgrade
 from tondo.training.gallery.database_file import empty_tables
 
 _TAKEOVER_S = 9.0
 """Seconds that a new writer waits for the previous writer's lock to be released."""
-_SPARE = 2
+_MAX_IDLE_CONNECTIONS = 2
 """The maximum number of idle reader connections pooled per schema."""
 _Result = TypeVar("_Result")
 
@@ -38,7 +42,7 @@ class PostgresSchema(Database):
     name: str
     password_file: str = ""
     takeover_s: float = _TAKEOVER_S
-    _spare: list[Link] = field(default_factory=list, compare=False, repr=False)
+    _spare: list[PostgresConnection] = field(default_factory=list, compare=False, repr=False)
     _seen: list[bool] = field(default_factory=list, compare=False, repr=False)
 
     def __str__(self) -> str:
@@ -55,7 +59,7 @@ class PostgresSchema(Database):
         return _Session(self) if self.exists() else empty_tables(schema)
 
     def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
-        db = _OnlyWriter(self)
+        db = _ExclusiveWriter(self)
         try:
             with db.transaction():
                 if not _is_created(db):
@@ -72,31 +76,31 @@ class PostgresSchema(Database):
         if not self.exists():
             return ""
         with closing(_Session(self)) as db:
-            return str(_only(db.execute("SELECT writer FROM about")))
+            return str(_scalar(db.execute("SELECT writer FROM about")))
 
-    def take_spare(self) -> Link | None:
+    def take_spare(self) -> PostgresConnection | None:
         """Takes an idle connection from the pool; returns None if there is none."""
         with suppress(IndexError):
             return self._spare.pop()
         return None
 
-    def connect(self) -> Link:
+    def connect(self) -> PostgresConnection:
         """Opens a new connection to this schema."""
-        link = connected(self.url, self.password_file)
+        link = open_connection(self.url, self.password_file)
         link.execute(f"SET search_path = {self.name}".encode())
         return link
 
-    def give_back(self, link: Link) -> None:
+    def give_back(self, link: PostgresConnection) -> None:
         """Returns a connection to the pool, or closes it if it is busy or the pool is full."""
         is_idle = link.info.transaction_status == pq.TransactionStatus.IDLE
-        if is_idle and len(self._spare) < _SPARE:
+        if is_idle and len(self._spare) < _MAX_IDLE_CONNECTIONS:
             self._spare.append(link)
         else:
             link.close()
 
 
 def _is_created(db: Connection) -> bool:
-    return _only(db.execute("SELECT to_regclass('about')")) is not None
+    return _scalar(db.execute("SELECT to_regclass('about')")) is not None
 
 
 class _Session(Connection):
@@ -107,16 +111,16 @@ class _Session(Connection):
 
     def __init__(self, schema: PostgresSchema) -> None:
         self._place = schema
-        self._is_inside = False
-        with _errors():
+        self._in_transaction = False
+        with _translate_errors():
             self._link = (not self._may_write and schema.take_spare()) or self._connect()
 
-    def _connect(self) -> Link:
+    def _connect(self) -> PostgresConnection:
         return self._place.connect()
 
     @property
     def in_transaction(self) -> bool:
-        return self._is_inside  # also if its session was lost
+        return self._in_transaction  # also if its session was lost
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
         return self._ask(lambda link: link.execute(sql.encode(), values))
@@ -124,7 +128,7 @@ class _Session(Connection):
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
 
-        def run(link: Link) -> psycopg.Cursor[Any]:
+        def run(link: PostgresConnection) -> psycopg.Cursor[Any]:
             cursor = link.cursor()
             cursor.executemany(sql.encode(), values)
             return cursor
@@ -143,7 +147,7 @@ class _Session(Connection):
             self._end("ROLLBACK")
 
     def format_version(self) -> int:
-        return int(_only(self.execute("SELECT format FROM about")))
+        return int(_scalar(self.execute("SELECT format FROM about")))
 
     def set_format_version(self, version: int) -> None:
         self.execute("UPDATE about SET format = $1", (version,))
@@ -154,31 +158,31 @@ class _Session(Connection):
 
     def _begin(self, sql: str) -> psycopg.Cursor[Any]:
         cursor = self.execute(sql)
-        self._is_inside = True  # set afterwards, so that BEGIN itself can reconnect
+        self._in_transaction = True  # set afterwards, so that BEGIN itself can reconnect
         return cursor
 
     def _end(self, sql: str) -> None:
         try:
             self.execute(sql)
         finally:
-            self._is_inside = False
+            self._in_transaction = False
 
-    def _ask(self, run: Callable[[Link], _Result]) -> _Result:
-        with _errors():
+    def _ask(self, run: Callable[[PostgresConnection], _Result]) -> _Result:
+        with _translate_errors():
             try:
                 return run(self._link)
             except psycopg.errors.ReadOnlySqlTransaction:
                 self._link.close()  # the address may lead to another server now
                 raise
             except psycopg.OperationalError:
-                if self._is_inside:
+                if self._in_transaction:
                     raise
             self._link.close()
             self._link = self._connect()
             return run(self._link)
 
 
-class _OnlyWriter(_Session):
+class _ExclusiveWriter(_Session):
     """A session that holds the exclusive writer lock until it disconnects.
 
     Each transaction first checks a session token, because a connection pooler could swap the
@@ -197,8 +201,8 @@ class _OnlyWriter(_Session):
         # Sending both statements together saves a round trip.
         cursor = self._begin("BEGIN; SELECT current_setting('tondo.writer', true)")
         try:
-            if cursor.nextset() and _only(cursor) != self._mark:
-                raise lent()
+            if cursor.nextset() and _scalar(cursor) != self._mark:
+                raise shared_session_error()
             yield
         except BaseException:
             self._end("ROLLBACK")
@@ -208,7 +212,7 @@ class _OnlyWriter(_Session):
     def begin_term(self, who: str) -> None:
         """Starts a new term and records ``who`` as its writer."""
         query = "UPDATE about SET term = term + 1, writer = $1 RETURNING term"
-        self._term = _only(self.execute(query, (who,)))
+        self._term = _scalar(self.execute(query, (who,)))
 
     def close(self) -> None:
         """Ends the session, and with it the lock."""
@@ -217,7 +221,7 @@ class _OnlyWriter(_Session):
             self._link.execute(f"UPDATE {name}.about SET writer = '' WHERE {mine}".encode())
         self._link.close()
 
-    def _connect(self) -> Link:
+    def _connect(self) -> PostgresConnection:
         link, name = self._place.connect(), self._place.name
         try:
             limit = int(self._place.takeover_s * 1_000)
@@ -226,13 +230,13 @@ class _OnlyWriter(_Session):
                 f"SET lock_timeout = {limit}; {lock}; SET lock_timeout = 0;"
                 f"SET tondo.writer = '{self._mark}'".encode()
             )
-            if self._term and self._term != _about(link, b"term"):
+            if self._term and self._term != _read_metadata(link, b"term"):
                 raise Conflict(
                     f"another process has written to {self._place} since the connection was lost",
                     "Restart this process.",
                 )
         except psycopg.errors.LockNotAvailable:
-            holder = _about(link, b"writer") or "another process"
+            holder = _read_metadata(link, b"writer") or "another process"
             link.close()
             raise Conflict(
                 f"{self._place} is in use by {holder}",
@@ -244,19 +248,19 @@ class _OnlyWriter(_Session):
         return link
 
 
-def _about(link: Link, column: bytes) -> Any:
+def _read_metadata(link: PostgresConnection, column: bytes) -> Any:
     with suppress(psycopg.errors.UndefinedTable):  # the first writer is still creating it
-        return _only(link.execute(b"SELECT " + column + b" FROM about"))
+        return _scalar(link.execute(b"SELECT " + column + b" FROM about"))
     return None
 
 
-def _only(rows: Rows) -> Any:
+def _scalar(rows: QueryCursor) -> Any:
     """Returns the single value in a query result."""
     return rows.fetchone()[0]
 
 
 @contextmanager
-def _errors() -> Iterator[None]:
+def _translate_errors() -> Iterator[None]:
     try:
         yield
     except psycopg.errors.ReadOnlySqlTransaction as error:

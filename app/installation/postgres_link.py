@@ -14,9 +14,9 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from tondo.app.errors import SettingsError
 
-_SILENT_S = 10.0
+_READ_TIMEOUT_S = 10.0
 """Seconds without data after which the server is considered down."""
-_WATCH = {
+_KEEPALIVE = {
     "keepalives_idle": 2,
     "keepalives_interval": 2,
     "keepalives_count": 3,
@@ -26,17 +26,17 @@ _WATCH = {
 _CLIENT: dict[str, str | int] = {
     "connect_timeout": 5,
     "application_name": "tondo",
-    **{name.replace("user", "tcp_user"): value for name, value in _WATCH.items()},
+    **{name.replace("user", "tcp_user"): value for name, value in _KEEPALIVE.items()},
 }
 _Result = TypeVar("_Result")
 
 
-def connected(url: str, password_file: str = "") -> Link:
+def open_connection(url: str, password_file: str = "") -> PostgresConnection:
     """Opens a connection. Raises SettingsError if a pooler shares its session with others."""
-    link = _opened(url, password_file)
+    link = _connect(url, password_file)
     try:
-        _check_session(link, lambda: _opened(url, password_file))
-        keepalive_sql = "".join(f"SET tcp_{name} = {value};" for name, value in _WATCH.items())
+        _check_session(link, lambda: _connect(url, password_file))
+        keepalive_sql = "".join(f"SET tcp_{name} = {value};" for name, value in _KEEPALIVE.items())
         link.execute(keepalive_sql.encode())
     except BaseException:
         link.close()
@@ -44,7 +44,7 @@ def connected(url: str, password_file: str = "") -> Link:
     return link
 
 
-def lent() -> SettingsError:
+def shared_session_error() -> SettingsError:
     """Returns the error for a connection whose session is shared by a pooler."""
     return SettingsError(
         "state.url points to a pooler whose clients share sessions, so locks cannot prevent a"
@@ -53,63 +53,63 @@ def lent() -> SettingsError:
     )
 
 
-def _check_session(link: Link, open_other: Callable[[], Link]) -> None:
+def _check_session(link: PostgresConnection, open_other: Callable[[], PostgresConnection]) -> None:
     """Raises SettingsError if a pooler shares this connection's session with other clients.
 
     Poolers reuse sessions in LIFO or round-robin order. Concurrent clients can mask either pattern,
     so the writer checks again in each transaction.
     """
-    session = _session(link)
+    session = _backend_pid(link)
     if session == link.info.backend_pid:
         return  # a pooler would have reported a different pid
     link.prepare_threshold = None  # a session may have the statements of its former client
     with closing(open_other()) as other:
-        if _session(link) != session or _session(other) == session:
-            raise lent()
+        if _backend_pid(link) != session or _backend_pid(other) == session:
+            raise shared_session_error()
 
 
-def _session(link: Link) -> int:
+def _backend_pid(link: PostgresConnection) -> int:
     """Returns the pid of the connection's server backend."""
     row: tuple[int] | None = link.execute(b"SELECT pg_backend_pid()").fetchone()
     assert row is not None
     return row[0]
 
 
-def _opened(url: str, password_file: str) -> Link:
+def _connect(url: str, password_file: str) -> PostgresConnection:
     parameters = {**_CLIENT, **conninfo_to_dict(url)}
     if password_file:
         parameters["password"] = Path(password_file).read_text().strip()
     # RawCursor sends statements unchanged, with PostgreSQL's own $1 placeholders.
-    link = Link.connect(
+    link = PostgresConnection.connect(
         make_conninfo("", **parameters), autocommit=True, cursor_factory=psycopg.RawCursor
     )
-    link.adapters.register_loader("numeric", _Sum)
+    link.adapters.register_loader("numeric", _IntegerLoader)
     return link
 
 
-class _Sum(Loader):
+class _IntegerLoader(Loader):
     """Loads ``numeric`` values as int, since PostgreSQL uses that type for integer sums."""
 
     def load(self, data: Any) -> int:
         return int(bytes(data))
 
 
-class Link(psycopg.Connection[Any]):
+class PostgresConnection(psycopg.Connection[Any]):
     """A connection that times out if the server stops responding."""
 
     def wait(self, gen: Generator[Any, Any, _Result], *args: Any, **kwargs: Any) -> _Result:
         return super().wait(self._limited(gen), *args, **kwargs)
 
     def _limited(self, operation: Generator[Any, Any, _Result]) -> Generator[Any, Any, _Result]:
-        deadline = time.monotonic() + _SILENT_S
+        deadline = time.monotonic() + _READ_TIMEOUT_S
         try:
             event = next(operation)
             while True:
                 if ready := (yield event):
-                    deadline = time.monotonic() + _SILENT_S
+                    deadline = time.monotonic() + _READ_TIMEOUT_S
                 elif time.monotonic() > deadline:
                     self.close()
-                    raise psycopg.OperationalError(f"no response within {_SILENT_S:.0f} s")
+                    raise psycopg.OperationalError(f"no response within {_READ_TIMEOUT_S:.0f} s")
                 event = operation.send(ready)
         except StopIteration as done:
             return done.value  # type: ignore[no-any-return]

@@ -8,7 +8,7 @@ from pathlib import Path
 import orjson
 
 from tondo.app.catalog.model_versions import find_version
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.values.naming import did_you_mean
@@ -25,7 +25,7 @@ def requested_family(folder: Path) -> str | None:
         return None
 
 
-def stored_run(platform: Platform, text: str) -> Stored:
+def stored_run(platform: Platform, text: str) -> StoredResource:
     """Finds a run by name, unique name suffix, or the model version that it produced.
 
     A version is written ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.

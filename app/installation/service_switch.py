@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record, on_record
-from tondo.app.installation.cluster import Cluster, connected
+from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt, audit_failures
+from tondo.app.installation.cluster import Cluster, require_connection
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import Service, set_started, started_services
 
@@ -17,9 +17,9 @@ def start_service(
 
     Raises Unavailable if the platform is down, or if the service does not start.
     """
-    with failure_on_record(platform, PLATFORM, service.name, "start"):
-        cluster = connected(platform.cluster())
-    with on_record(platform, PLATFORM, service.name, "start"):
+    with audit_failures(platform, PLATFORM, service.name, "start"):
+        cluster = require_connection(platform.cluster())
+    with audit_attempt(platform, PLATFORM, service.name, "start"):
         deploy(cluster)
         set_started(platform.home, service, True)
     return cluster
@@ -31,10 +31,10 @@ def stop_service(platform: Platform, service: Service, undeploy: Callable[[], ob
     While the platform is down, this keeps the next ``tondo up`` from starting the service.
     """
     cluster = platform.cluster()
-    with failure_on_record(platform, PLATFORM, service.name, "stop"):
+    with audit_failures(platform, PLATFORM, service.name, "stop"):
         if cluster is not None or service not in started_services(platform.home):
-            connected(cluster)  # first: Ray reads its settings when it is imported
-    with on_record(platform, PLATFORM, service.name, "stop"):
+            require_connection(cluster)  # first: Ray reads its settings when it is imported
+    with audit_attempt(platform, PLATFORM, service.name, "stop"):
         set_started(platform.home, service, False)
         if cluster is not None:
             undeploy()

@@ -25,8 +25,8 @@ from pydantic import (
     model_validator,
 )
 
-from tondo.app.access.private_urls import LOOPBACK, is_private
-from tondo.app.catalog.validation import misread_values, validated
+from tondo.app.access.private_urls import LOOPBACK, is_secure_url
+from tondo.app.catalog.validation import misread_values, validate_model
 from tondo.app.errors import SettingsError
 from tondo.app.installation.disks import is_shared
 from tondo.features.values.naming import did_you_mean
@@ -61,7 +61,7 @@ Port = Annotated[int, Field(ge=1, le=65535)]
 _HttpUrl = Annotated[str, Field(pattern=r"^https?://[^\s/]+\S*$")]
 _PLACEHOLDER = re.compile("<[a-z]+>")
 """Matches the placeholders in ``configs`` files that the user must fill in."""
-_WholePath = Annotated[str, Field(pattern=r"^(/.*)?$")]
+_AbsolutePath = Annotated[str, Field(pattern=r"^(/.*)?$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 
@@ -136,7 +136,7 @@ class SignOnSettings(_Group):
 
     @model_validator(mode="after")
     def _whole_or_none(self) -> SignOnSettings:
-        if self.issuer and not is_private(self.issuer):
+        if self.issuer and not is_secure_url(self.issuer):
             raise ValueError(f"issuer {self.issuer} must start with https:// unless on loopback")
         if bool(self.issuer) != bool(self.client_id):
             raise ValueError("issuer and client_id must be set together")
@@ -194,13 +194,13 @@ class ServingSettings(_Group):
         return 2 if self.replicas == "auto" else self.replicas
 
     @property
-    def most_replicas(self) -> int:
+    def replica_limit(self) -> int:
         """The maximum replica count per pool."""
         return max(self.redundant_replicas, self.max_replicas)
 
     @model_validator(mode="after")
     def _room_for_every_replica(self) -> ServingSettings:
-        needed = self.most_replicas * len(self.places)
+        needed = self.replica_limit * len(self.places)
         if self.last_replica_port - self.first_replica_port < needed - 1:
             raise ValueError(
                 f"ports {self.first_replica_port} to {self.last_replica_port} are too few for "
@@ -213,7 +213,7 @@ class StateSettings(_Group):
     """The database for resources, model versions and tables. Defaults to files in the home."""
 
     url: Annotated[str, Field(pattern=r"^(postgresql://.*)?$")]
-    password_file: _WholePath
+    password_file: _AbsolutePath
 
     @model_validator(mode="after")
     def _no_password_in_the_open(self) -> StateSettings:
@@ -256,8 +256,8 @@ class AlertSettings(_Group):
     """Alert receivers. The webhook signing secret is stored in a separate file."""
 
     webhook_url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
-    webhook_secret_file: _WholePath
-    receivers_file: _WholePath
+    webhook_secret_file: _AbsolutePath
+    receivers_file: _AbsolutePath
 
     @property
     def has_receiver(self) -> bool:
@@ -278,22 +278,22 @@ class StreamSettings(_Group):
     flush_s: Seconds
     land_s: Seconds
     snapshot_s: Seconds
-    checkpoint_dir: _WholePath
+    checkpoint_dir: _AbsolutePath
     log: Literal["embedded", "kafka", "redis"]
     log_prefix: Annotated[str, Field(pattern=r"^[A-Za-z0-9._-]{1,100}$")]
     log_timeout_s: Seconds
     kafka_servers: Annotated[str, Field(min_length=1)]
     kafka_replication: Annotated[int, Field(ge=1)]
     kafka_tls: bool
-    kafka_ca_file: _WholePath
-    kafka_certificate_file: _WholePath
-    kafka_key_file: _WholePath
+    kafka_ca_file: _AbsolutePath
+    kafka_certificate_file: _AbsolutePath
+    kafka_key_file: _AbsolutePath
     kafka_user: str
-    kafka_password_file: _WholePath
+    kafka_password_file: _AbsolutePath
     kafka_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
     registry_url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
     registry_user: str
-    registry_password_file: _WholePath
+    registry_password_file: _AbsolutePath
     redis_url: Annotated[str, Field(pattern=r"^(redis|rediss|unix)://")]
     redis_password_file: str
     redis_replicas: Annotated[int, Field(ge=0)]
@@ -318,7 +318,7 @@ class OnlineSettings(_Group):
 
     cache_s: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     cache_redis_url: Annotated[str, Field(pattern=r"^((redis|rediss|unix)://.*)?$")]
-    cache_redis_password_file: _WholePath
+    cache_redis_password_file: _AbsolutePath
     cache_deadline_s: Seconds
     cache_actors: Annotated[int, Field(ge=0, le=1_000)]
     shared_cache_s: Annotated[float, Field(gt=0, le=300, allow_inf_nan=False)]
@@ -326,7 +326,7 @@ class OnlineSettings(_Group):
     deadline_s: Seconds
     redis_url: Annotated[str, Field(pattern=r"^(redis|rediss|unix)://")]
     redis_prefix: Annotated[str, Field(min_length=1)]
-    redis_password_file: _WholePath
+    redis_password_file: _AbsolutePath
     cassandra_contact_points: Annotated[str, Field(min_length=1)]
     cassandra_port: Port
     cassandra_data_centre: Annotated[str, Field(min_length=1)]
@@ -335,8 +335,8 @@ class OnlineSettings(_Group):
     cassandra_keyspace: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_]{0,47}$")]
     cassandra_replication: Annotated[int, Field(ge=1)]
     cassandra_user: str
-    cassandra_password_file: _WholePath
-    cassandra_ca_file: _WholePath
+    cassandra_password_file: _AbsolutePath
+    cassandra_ca_file: _AbsolutePath
 
     @model_validator(mode="after")
     def _no_password_in_the_open(self) -> OnlineSettings:
@@ -404,7 +404,7 @@ class Settings(_Group):
     bench: BenchSettings
 
     @property
-    def fewest_replicas(self) -> int:
+    def min_replicas(self) -> int:
         """The minimum replica count for a pool with no tier 1 or 2 model."""
         is_on_demand = self.serving.replicas == "auto" and self.http.is_local
         return 1 if is_on_demand else self.serving.redundant_replicas
@@ -444,7 +444,7 @@ def deprecations(settings: Settings) -> list[tuple[str, str]]:
     return [("stream.redis_url contains a password", hint)]
 
 
-def lacking_for_nodes(settings: Settings) -> list[str]:
+def single_node_settings(settings: Settings) -> list[str]:
     """The settings that limit an installation to one node."""
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
     lacking = [name for name, value in stores.items() if value == "embedded"]
@@ -466,8 +466,8 @@ def load_settings(
     environ = os.environ if environ is None else environ
     file = config or environ.get(CONFIG_VARIABLE)
     overrides = _read(Path(file)) if file else {}
-    data = _overlaid(_defaults(), overrides, str(file))
-    settings = checked_settings(_with_environment(data, environ))
+    data = _merge(_defaults(), overrides, str(file))
+    settings = validate_settings(_with_environment(data, environ))
     if file:
         _warn_of_misread(overrides, settings, str(file))
     try:
@@ -493,7 +493,7 @@ def config_file(config: Path | None, environ: Mapping[str, str]) -> str:
     return str(Path(file).absolute()) if file else ""
 
 
-def elsewhere() -> tuple[str, str] | None:
+def remote_endpoint() -> tuple[str, str] | None:
     """Returns the remote installation's URL and API key, or None if ``TONDO_URL`` is unset."""
     url = os.environ.get(URL_VARIABLE, "")
     return (url, os.environ.get(KEY_VARIABLE, "")) if url else None
@@ -505,25 +505,25 @@ def recorded_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
     for name, default in merged.items():
         if isinstance(default, dict):
             merged[name] = {**default, **data.get(name, {})}
-    return checked_settings(merged)
+    return validate_settings(merged)
 
 
-def checked_settings(data: Mapping[str, Any]) -> Settings:
+def validate_settings(data: Mapping[str, Any]) -> Settings:
     """Validates raw settings. Raises SettingsError naming the first invalid key."""
     try:
-        return validated(Settings, data)
+        return validate_model(Settings, data)
     except ValidationError as error:
         raise _settings_error(error) from None
 
 
-_FIXED = re.compile(
+_NEEDS_SHUTDOWN = re.compile(
     r"(ray|dashboard|metrics|state|storage)\.|http\.(host|port)|online\.store|stream\.log"
     r"|serving\.(haproxy_\w+|first_replica_port|last_replica_port)"
 )
 """Settings that a restart cannot change: data locations, and those read by Ray or HAProxy."""
 
 
-def changed_settings(
+def reload_settings(
     running: Settings, file: Path | None, environ: Mapping[str, str] | None = None
 ) -> tuple[Settings, list[str], list[str]]:
     """Applies the current settings file and environment to a running platform's settings.
@@ -531,20 +531,20 @@ def changed_settings(
     Returns the new settings, the keys that were applied, and the keys that need a full shutdown.
     """
     before = running.model_dump(mode="json")
-    data = _overlaid(before, _read(file), str(file)) if file else before
+    data = _merge(before, _read(file), str(file)) if file else before
     data = _with_environment(data, os.environ if environ is None else environ)
-    desired = checked_settings({**data, "home": before["home"], "bench": before["bench"]})
+    desired = validate_settings({**data, "home": before["home"], "bench": before["bench"]})
     applied, deferred = list[str](), list[str]()
     for group, values in desired.model_dump(mode="json", exclude={"home", "bench"}).items():
         for name, value in values.items():
             if value != before[group][name]:
                 key = f"{group}.{name}"
-                (deferred if _FIXED.match(key) else applied).append(key)
-                before[group][name] = before[group][name] if _FIXED.match(key) else value
-    return checked_settings(before), applied, deferred
+                (deferred if _NEEDS_SHUTDOWN.match(key) else applied).append(key)
+                before[group][name] = before[group][name] if _NEEDS_SHUTDOWN.match(key) else value
+    return validate_settings(before), applied, deferred
 
 
-def chosen_settings(settings: Settings) -> str:
+def format_overrides(settings: Settings) -> str:
     """Formats the non-default settings, reducing URLs to their host to avoid leaking secrets."""
     defaults, current = _defaults(), settings.model_dump(mode="json", exclude={"home", "bench"})
     return ", ".join(
@@ -594,7 +594,7 @@ def _read(path: Path) -> dict[str, Any]:
     return data
 
 
-def _overlaid(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> dict[str, Any]:
+def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> dict[str, Any]:
     merged = dict(base)
     for key, value in overrides.items():
         if key not in base:
@@ -608,7 +608,7 @@ def _overlaid(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -
                 raise SettingsError(
                     f"{source}: {key} is a group", f"Known: {', '.join(base[key])}."
                 )
-            value = _overlaid(base[key], value, source)
+            value = _merge(base[key], value, source)
         merged[key] = value
     return merged
 

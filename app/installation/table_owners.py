@@ -9,13 +9,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 
-from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.namespaces import candidates, prefix_for, prefix_of, without_prefix
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.sources import DEAD_LETTERS
-from tondo.features.offline.lake import MARK
+from tondo.features.offline.lake import MARK_PREFIX
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 
 _KINDS = ("Chain", "ModelFamily", "Project", "Source")
@@ -28,7 +28,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     """
     if not any(each.kind in _KINDS for each in resources):
         return
-    before, after = _Owners(platform), _Owners(platform, resources)
+    before, after = _TableOwners(platform), _TableOwners(platform, resources)
     for resource in resources:
         table, project = _table_of(resource), resource.project
         if not table or not project or project in before.of_sources(table):
@@ -64,7 +64,7 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
 
     Raises Conflict for the project's own dead letters and prediction logs.
     """
-    owners = _Owners(platform)
+    owners = _TableOwners(platform)
     table = owners.batch_table(project, name) or next(
         each for each in candidates(project, name) if not _excludes(owners.of_any(each), project)
     )
@@ -77,7 +77,9 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
 
 def batch_table(platform: Platform, project: str, name: str) -> str | None:
     """The table with the batch predictions that a project wrote to ``name``, if there is one."""
-    return _Owners(platform).batch_table(project, name) if project and platform.has_lake else None
+    return (
+        _TableOwners(platform).batch_table(project, name) if project and platform.has_lake else None
+    )
 
 
 def _excludes(owners: set[str], project: str) -> bool:
@@ -90,7 +92,7 @@ def _table_of(resource: Resource) -> str:
     return str(source.get("table", "")) if source.get("at") is None else ""
 
 
-class _Owners:
+class _TableOwners:
     """Looks up which projects own a table, as if the ``added`` resources were applied."""
 
     def __init__(self, platform: Platform, added: Iterable[Resource] = ()) -> None:
@@ -106,7 +108,9 @@ class _Owners:
             if table := _table_of(each):
                 self._current[table].add(each.project)
                 self.table_of_source[each.name] = table
-        self.logs = {table_name(name): home for name, home in homes_of_logs(resources).items()}
+        self.logs = {
+            table_name(name): home for name, home in prediction_log_projects(resources).items()
+        }
 
     def of_sources(self, table: str) -> set[str]:
         """The projects with a source on the table, or else the last one that had one."""
@@ -152,5 +156,5 @@ class _Owners:
         return set(self._platform.tables())
 
 
-TABLE_PROJECT = f"{MARK}project"
+TABLE_PROJECT = f"{MARK_PREFIX}project"
 """The summary key for the project that a table of batch predictions counts towards."""

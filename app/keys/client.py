@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, length_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, has_notes
 from tondo.app.terminal.output import note
 from tondo.features.system.lazy import lazy_module
@@ -18,7 +18,7 @@ else:
     operations = lazy_module("tondo.app.keys.operations")
 
 
-class KeyMethods(Calls):
+class KeyMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for API keys."""
 
     def keys(self) -> Listing[ListedApiKey]:

@@ -7,9 +7,17 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.access.roles import ROLES
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Columns, Output, OutputOption, brief, note, say, show_list
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    format_short_time,
+    note,
+    say,
+    show_list,
+)
 
 if TYPE_CHECKING:
     from tondo.app.keys.results import ListedApiKey
@@ -43,7 +51,7 @@ def create(
     An owner's key belongs to their project, and has no access outside it.
     """
     with usage():
-        secret = here().create_key(
+        secret = current_client().create_key(
             name, role=role, projects=project or (), only=only or (), length=length
         )
     note(f"Created key {name}. Save it now: it cannot be shown again.")
@@ -55,19 +63,19 @@ def list_keys(output: OutputOption = Output.table) -> None:
     """List the active API keys."""
     columns: Columns[ListedApiKey] = {
         "NAME": lambda row: row["name"],
-        "CREATED": lambda row: brief(row["createdAt"]),
+        "CREATED": lambda row: format_short_time(row["createdAt"]),
         "ONLY": lambda row: row.get("only"),
         "ROLE": lambda row: row.get("role"),
         "PROJECTS": lambda row: row.get("projects") or row.get("project"),
-        "EXPIRES": lambda row: brief(row.get("expiresAt")),
+        "EXPIRES": lambda row: format_short_time(row.get("expiresAt")),
         "SHA256": lambda row: row["sha256"][:12],
     }
     empty_message = "There are no keys. Create one: tondo keys create NAME"
-    show_list(here().keys(), columns, output, none=empty_message)
+    show_list(current_client().keys(), columns, output, none=empty_message)
 
 
 @app.command()
 def revoke(name: Name) -> None:
     """Revoke an API key; this takes effect within a second."""
-    here().revoke_key(name)
+    current_client().revoke_key(name)
     say(f"key {name} is revoked")

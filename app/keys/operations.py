@@ -59,7 +59,7 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
     if (project := project_of_key(name)) and set(projects) <= {project}:
         with platform.catalog() as catalog:
             owners.check_patterns(catalog, project, only)
-        only, projects = (only, [project]) if role else (only or [*owners.EVERYTHING], [])
+        only, projects = (only, [project]) if role else (only or [*owners.DEFAULT_PATTERNS], [])
     remarks = _unknown_projects(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, only, length, role, projects)
     result: CreatedApiKey = {"name": request.name, "key": key}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import BadInput
 from tondo.features.durations import as_duration, is_duration
@@ -19,7 +19,7 @@ else:
     operations = lazy_module("tondo.app.llm.operations")
 
 
-class LlmMethods(Calls):
+class LlmMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for the GenAI Gateway."""
 
     def llm_models(self) -> Listing[LlmModel]:

@@ -30,7 +30,7 @@ from tondo.app.llm.results.prompts import (
 from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import of_caller, refuse_without
+from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.project_lookup import SLASH
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import GatewayError
@@ -164,7 +164,7 @@ def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
 @operation("GET", "/llm/prompts/{prompt}", Role.VIEWER, Scope.CHOSEN)
 def show_prompt(platform: Platform, who: Identity, prompt: str) -> PromptVersion:
     """Returns a prompt version, given as ``NAME`` or ``NAME@VERSION``."""
-    template = prompt_in(platform, who, prompt)
+    template = resolve_prompt(platform, who, prompt)
     source: Any = template.source  # the author's JSON, which the store has validated
     content: PromptContent = source
     return {
@@ -185,9 +185,9 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
 
     name = prompt.replace(SLASH, "/")
     if not (project_of(name) or who.may(Role.OPERATOR, EVERYWHERE)):
-        name = f"{of_caller(platform, who).project or EVERYWHERE}/{name}"
-    refuse_without(who, Role.DEVELOPER, project_of(name) or EVERYWHERE)
-    with _told(BadInput):
+        name = f"{scope_to_caller(platform, who).project or EVERYWHERE}/{name}"
+    require_role(who, Role.DEVELOPER, project_of(name) or EVERYWHERE)
+    with _reraise_as(BadInput):
         return {"stored": open_prompts(platform).add(name, request.model_dump()).label}
 
 
@@ -201,28 +201,28 @@ def promote_prompt(
     """
     from tondo.app.llm.service.assembly import open_prompts
 
-    template = prompt_in(platform, who, prompt)
-    refuse_without(who, Role.DEVELOPER, project_of(template.name) or EVERYWHERE)
-    with _told(BadInput):
+    template = resolve_prompt(platform, who, prompt)
+    require_role(who, Role.DEVELOPER, project_of(template.name) or EVERYWHERE)
+    with _reraise_as(BadInput):
         open_prompts(platform).promote(template.name, template.version, request.label)
     return {"promoted": template.label, "label": request.label}
 
 
-def prompt_in(platform: Platform, who: Identity, reference: str) -> PromptTemplate:
+def resolve_prompt(platform: Platform, who: Identity, reference: str) -> PromptTemplate:
     """The prompt ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``. Raises NotFound."""
     from tondo.app.llm.service.assembly import open_prompts
 
     name, _, version = reference.replace(SLASH, "/").partition("@")
     project = project_of(name)
     if not who.may(Role.VIEWER, project or EVERYWHERE):
-        project = of_caller(platform, who).project
-    with _told(NotFound):
+        project = scope_to_caller(platform, who).project
+    with _reraise_as(NotFound):
         number = int(version) if version.isdecimal() else version
         return open_prompts(platform).get(name, number, project)
 
 
 @contextmanager
-def _told(kind: type[TondoError]) -> Iterator[None]:
+def _reraise_as(kind: type[TondoError]) -> Iterator[None]:
     """Re-raises a GatewayError as the given Tondo error type."""
     try:
         yield

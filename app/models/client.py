@@ -13,10 +13,10 @@ from tondo.app.client.arguments import (
     Moment,
     Written,
     length_text,
-    split_written,
+    nest_format_options,
     time_text,
 )
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import BadInput
 from tondo.app.models.service.given_model import model_file
@@ -49,7 +49,7 @@ else:
     operations = lazy_module("tondo.app.models.operations")
 
 
-class ModelMethods(Calls):
+class ModelMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for model versions."""
 
     def models(self, family: str | None = None) -> Listing[ListedModel]:
@@ -148,7 +148,7 @@ class ModelMethods(Calls):
     ) -> BatchPredictionResult:
         """Predicts rows as ``predict_rows`` does, and writes them with the features to a file."""
         params: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
-        params["request"] = {"run": run, **split_written(options)}
+        params["request"] = {"run": run, **nest_format_options(options)}
         return as_result(
             self._work(operations.predict_rows, f"predict {reference}", out=out, **params)
         )

@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here, pairs
+from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.errors import NotFound, TondoError, usage
 from tondo.app.runs.commands.training import left_out_text, train_text
 from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    aligned,
+    align_columns,
     as_yaml,
-    brief,
     cell,
     confirm,
-    counted,
+    format_count,
+    format_short_time,
     note,
     say,
     show_list,
@@ -28,7 +28,7 @@ from tondo.app.terminal.output import (
 )
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import reads_files
-from tondo.app.times import read_moment, written
+from tondo.app.times import format_time, parse_time
 from tondo.features.values.number_text import score_text
 
 if TYPE_CHECKING:
@@ -60,11 +60,11 @@ _COLUMNS: Columns[ListedModel] = {
     "METRIC": lambda row: row["primaryMetric"],
     "VALUE": lambda row: row["primary"],
     "FRAMEWORK": lambda row: row["framework"],
-    "CREATED": lambda row: brief(row["createdAt"]),
+    "CREATED": lambda row: format_short_time(row["createdAt"]),
     "OWNER": lambda row: row["owner"],
 }
 
-_NONE = "There are no models yet. Train one: tondo train MODEL"
+_NO_MODELS = "There are no models yet. Train one: tondo train MODEL"
 
 
 @app.command("list")
@@ -73,8 +73,8 @@ def list_models(
     output: OutputOption = Output.table,
 ) -> None:
     """List model versions."""
-    rows = here().models(family)
-    show_list(rows, _columns(rows), output, none=_NONE)
+    rows = current_client().models(family)
+    show_list(rows, _columns(rows), output, none=_NO_MODELS)
 
 
 @app.command()
@@ -100,12 +100,14 @@ def search(
     from tondo.app.runs.service.run_search import value_of
 
     with usage():
-        rows = here().search_models(*(conditions or ()), sort=sort, limit=limit, after=after)
+        rows = current_client().search_models(
+            *(conditions or ()), sort=sort, limit=limit, after=after
+        )
     columns = dict(_columns(rows))
     if sort and sort.upper() not in columns:
         columns[sort.upper()] = lambda row: row["labels"].get(sort) or value_of(row, sort)
     is_narrowed = conditions or after
-    none = "No version matches." if is_narrowed else _NONE
+    none = "No version matches." if is_narrowed else _NO_MODELS
     show_list(rows, columns, output, none=none)
     if len(rows) == limit:
         note(f"For more, add --after {rows[-1]['family']}:{rows[-1]['version']}.")
@@ -118,12 +120,12 @@ def health(
 ) -> None:
     """Show the maintenance health of models, worst first."""
     with usage(NotFound):
-        models = here().model_health(family)
+        models = current_client().model_health(family)
     if family and output is Output.table:
         say(f"{models[0]['model']}: {models[0]['health']:.0%}")
-        show_list(models[0]["findings"], _FINDINGS, output, none=_NONE)
+        show_list(models[0]["findings"], _FINDINGS, output, none=_NO_MODELS)
     else:
-        show_list(models, _HEALTH, output, none=_NONE)
+        show_list(models, _HEALTH, output, none=_NO_MODELS)
 
 
 _FINDINGS: Columns[ModelHealthFinding] = {
@@ -143,7 +145,7 @@ _HEALTH: Columns[ModelHealth] = {
 def lineage(reference: Reference, output: OutputOption = Output.table) -> None:
     """Show a version's inputs and the versions derived from it."""
     with usage():
-        data = here().lineage(reference)
+        data = current_client().lineage(reference)
     show_one(data, output, lambda: as_yaml(data))
 
 
@@ -156,9 +158,9 @@ def label(
     output: OutputOption = Output.table,
 ) -> None:
     """Set or remove a version's searchable labels."""
-    changes = {name: value or None for name, value in pairs(labels, "label").items()}
+    changes = {name: value or None for name, value in parse_pairs(labels, "label").items()}
     with usage():
-        result = here().label(reference, **changes)
+        result = current_client().label(reference, **changes)
     text = ", ".join(f"{name}={value}" for name, value in result["labels"].items()) or "no labels"
     show_one(result, output, lambda: f"{result['version']}: {text}")
 
@@ -170,7 +172,7 @@ def show(reference: Reference, output: OutputOption = Output.table) -> None:
     Defaults to the champion, or else the newest version.
     """
     with usage():
-        data = here().model(reference)
+        data = current_client().model(reference)
     show_one(data, output, lambda: _show_text(data))
 
 
@@ -188,9 +190,9 @@ def report(
 
     The costs decide which threshold the page recommends, for models that return a probability.
     """
-    version = here().model(reference)
+    version = current_client().model(reference)
     path = out or Path(f"{version['family']}-{version['version']}.html")
-    say(str(here().write_report(reference, path, false_alarm=false_alarm, miss=miss)))
+    say(str(current_client().write_report(reference, path, false_alarm=false_alarm, miss=miss)))
     if open_it:
         typer.launch(path.absolute().as_uri())
 
@@ -203,12 +205,12 @@ def compare(
 ) -> None:
     """Compare the metrics of two versions, and measure both on the same rows."""
     with usage():
-        left, right = (here().model(each) for each in (first, second))
+        left, right = (current_client().model(each) for each in (first, second))
     names = [f"{version['family']}:{version['version']}" for version in (left, right)]
     for name, version in zip(names, (left, right), strict=True):
         if version["prunedAt"] is not None:
             note(f"{name} was pruned; showing its recorded metrics.")
-    rows = here().compare_models(*names)
+    rows = current_client().compare_models(*names)
     columns: Columns[ComparedModelMetric] = {
         "METRIC": lambda row: row["metric"],
         names[0]: lambda row: row["first"],
@@ -216,7 +218,7 @@ def compare(
         "DIFFERENCE": lambda row: row["difference"],
     }
     try:
-        result = here().measure_difference(*names)
+        result = current_client().measure_difference(*names)
     except TondoError as error:
         note(f"The versions were not measured on the same rows: {error.what}.")
     else:
@@ -251,8 +253,8 @@ def history(
 ) -> None:
     """Show how a family's aliases moved between versions."""
     with usage():
-        moment = "" if at is None else written(read_moment(at))
-        rows = here().aliases(family, moment)
+        moment = "" if at is None else format_time(parse_time(at))
+        rows = current_client().aliases(family, moment)
     if at:
         aliases = [row for row in rows if "version" in row]
         show_list(aliases, _ALIASES, output, none="No alias was set at that time.")
@@ -262,12 +264,12 @@ def history(
 
 
 _ALIASES: Columns[AliasAtTime] = {
-    "AT": lambda row: brief(row["at"]),
+    "AT": lambda row: format_short_time(row["at"]),
     "ALIAS": lambda row: row["alias"],
     "VERSION": lambda row: row["version"],
 }
 _MOVES: Columns[ListedAliasMove] = {
-    "AT": lambda row: brief(row["at"]),
+    "AT": lambda row: format_short_time(row["at"]),
     "ALIAS": lambda row: row["alias"],
     "TO": lambda row: row["to"],
     "PREVIOUS": lambda row: row["previous"],
@@ -295,22 +297,22 @@ def prune(
     Their metadata, metrics and lineage are retained.
     """
     with progress("find old versions"):
-        data = here().prune_models(keep=keep, older_than=older_than, dry_run=True)
+        data = current_client().prune_models(keep=keep, older_than=older_than, dry_run=True)
     columns: Columns[ModelPruningCandidate] = {
         "OLD VERSION": lambda row: row["version"],
-        "CREATED": lambda row: brief(row["createdAt"]),
+        "CREATED": lambda row: format_short_time(row["createdAt"]),
         "MB": lambda row: f"{row['bytes'] / 1e6:,.1f}",
         "KEPT FOR": lambda row: row["keptFor"] or None,
     }
     if output is Output.table:
         show_list(data["versions"], columns, output, none="No version is old enough.")
-    what = f"{counted(data['packages'], 'package')} with {data['bytes'] / 1e6:,.1f} MB"
+    what = f"{format_count(data['packages'], 'package')} with {data['bytes'] / 1e6:,.1f} MB"
     text = f"would delete {what}" if data["packages"] else "nothing to delete"
     if data["packages"] and not dry_run:
         if not yes:
             confirm(f"Delete {what}?")
         with progress("prune"):
-            data = here().prune_models(keep=keep, older_than=older_than)
+            data = current_client().prune_models(keep=keep, older_than=older_than)
         text = f"deleted {data['freed'] / 1e6:,.1f} MB"
     show_one(data, output, lambda: text)
 
@@ -330,7 +332,7 @@ def promote(
     Deployments that follow the alias move with it.
     """
     with usage():
-        result = here().promote(reference, alias, reason, force=force)
+        result = current_client().promote(reference, alias, reason, force=force)
     if result.get("nothingToDo"):
         say(f"nothing to do: {alias} of {result['family']} is already version {result['to']}")
         return
@@ -348,7 +350,7 @@ def rebuild(reference: Reference, output: OutputOption = Output.table) -> None:
     The result must be identical to the original package. A missing package is restored.
     """
     with usage():
-        result = here().rebuild(reference)
+        result = current_client().rebuild(reference)
     stored = "; its missing package was restored" if result["restored"] else ""
     show_one(result, output, lambda: f"{result['version']} is the same: {result['digest']}{stored}")
 
@@ -371,7 +373,7 @@ def compress(
     small model and, for large networks, shrinking the weights.
     """
     with usage():
-        result = here().compress(reference, max_loss=max_loss, register=register)
+        result = current_client().compress(reference, max_loss=max_loss, register=register)
     show_one(result, output, lambda: _variants_text(result))
 
 
@@ -423,7 +425,7 @@ def import_model(
 
     The model is evaluated on the family's test rows, unless it is a Tondo export.
     """
-    result = here().import_model(
+    result = current_client().import_model(
         family,
         file,
         project=project,
@@ -445,7 +447,7 @@ def export_model(
     output: OutputOption = Output.table,
 ) -> None:
     """Write a version into one signed file, which another installation can import."""
-    result = here().export_model(reference, out)
+    result = current_client().export_model(reference, out)
     family = result["version"].partition(":")[0]
     command = f"tondo models import {family} {out.name} --trust {result['key']}"
     text = f"{result['version']} is in {out} ({result['bytes'] / 1e6:,.1f} MB). To import it, run:"
@@ -474,7 +476,7 @@ def predict(
 ) -> None:
     """Predict many rows with point-in-time features."""
     options = {"time": time, "part": part, "run": run_id}
-    result = here().write_predictions(reference, spine, out, **options, **written)
+    result = current_client().write_predictions(reference, spine, out, **options, **written)
     for remark in result["remarks"]:
         note(remark)
     version = f"{result['family']}:{result['version']}"
@@ -485,7 +487,7 @@ def predict(
 
 def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
     """Returns the table columns, with PRUNED only if a version was pruned."""
-    pruned: Columns[ListedModel] = {"PRUNED": lambda row: brief(row["prunedAt"])}
+    pruned: Columns[ListedModel] = {"PRUNED": lambda row: format_short_time(row["prunedAt"])}
     return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}
 
 
@@ -510,7 +512,7 @@ def _variants_text(result: CompressionResult) -> str:
         ]
         for row in result["variants"]
     ]
-    lines = [*aligned([head, *cells]), ""]
+    lines = [*align_columns([head, *cells]), ""]
     lines += [f"{name}: {why}" for name, why in result["notMade"].items()]
     lines.append(result["why"])
     original, *_ = result["variants"]
@@ -521,8 +523,8 @@ def _variants_text(result: CompressionResult) -> str:
     return "\n".join(lines)
 
 
-_NAMES = 10
-_SHOWN_ELSEWHERE = (
+_MAX_NAMES = 10
+_CUSTOM_FORMAT_FIELDS = (
     *("metrics", "primary_metric", "primaryMetric", "primary"),
     *("created_at", "createdAt", "pruned_at", "prunedAt"),
 )
@@ -535,20 +537,22 @@ def _show_text(data: ModelDetails) -> str:
         inputs["features"] = f"{len(data['inputs']['features'])} of service {data['service']}"
     if "left_out" in inputs:
         inputs["left_out"] = left_out_text(data["inputs"]["left_out"])
-    fields = {k: v for k, v in data.items() if k not in _SHOWN_ELSEWHERE}
-    times = {name: brief(data[name]) for name in ("createdAt", "prunedAt") if data[name]}
+    fields = {k: v for k, v in data.items() if k not in _CUSTOM_FORMAT_FIELDS}
+    times = {
+        name: format_short_time(data[name]) for name in ("createdAt", "prunedAt") if data[name]
+    }
     fields |= {"inputs": inputs, **times}
     if data["evaluation"]:
         fields["evaluation"] = f"tondo models report {data['family']}:{data['version']}"
     if "answer" in data:
         fields["answer"] = _answer_text(**data["answer"])
-    return "\n".join([as_yaml(fields), "", *aligned(_metric_cells(data["metrics"]))])
+    return "\n".join([as_yaml(fields), "", *align_columns(_metric_cells(data["metrics"]))])
 
 
 def _answer_text(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
     """Formats a model's output type and its first few output names."""
-    more = f" and {len(names) - _NAMES:,} more" if len(names) > _NAMES else ""
-    parts = f"{width} numbers" if width else ", ".join(names[:_NAMES]) + more
+    more = f" and {len(names) - _MAX_NAMES:,} more" if len(names) > _MAX_NAMES else ""
+    parts = f"{width} numbers" if width else ", ".join(names[:_MAX_NAMES]) + more
     return f"{kind} ({parts})" if parts else kind
 
 

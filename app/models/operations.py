@@ -39,21 +39,21 @@ from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.models.service.rebuild import rebuild as rebuild_version
 from tondo.app.models.service.versions import lineage as lineage_of
 from tondo.app.models.service.versions import search as search_versions
-from tondo.app.operations.declaring import NewFile, Page, Scope, operation, sent_file
-from tondo.app.operations.permissions import refuse_without, seen, visible
-from tondo.app.operations.project_lookup import families_in
-from tondo.app.operations.requests import Type, Written
+from tondo.app.operations.declaring import NewFile, Page, Scope, file_field, operation
+from tondo.app.operations.permissions import filter_visible, require_role, require_visible
+from tondo.app.operations.project_lookup import projects_by_family
+from tondo.app.operations.requests import OutputType, Written
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.runs.service.sent_code import project_in, refuse_code
-from tondo.app.times import read_as_of, read_duration, read_moment
-from tondo.features.system.progress import Advance
+from tondo.app.runs.service.sent_code import authorize_code_upload, unpack_project
+from tondo.app.times import parse_time, read_as_of, read_duration
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.evaluation_page import Costs
 from tondo.training.gallery import ModelVersion
 from tondo.training.trainers.estimators.pickled import is_pickle
 
-_WHO = "the control API"
-_AT_ONCE = 1_000
+_CALLER = "the control API"
+_PAGE_SIZE = 1_000
 """The page size used when filtering versions by project access."""
 
 
@@ -92,12 +92,12 @@ class Prediction(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: str = sent_file(description="The ID of an uploaded file.")
+    rows: str = file_field(description="The ID of an uploaded file.")
     written: Written = Written()
     time: str = "event_time"
     part: Literal["", "query", "item"] = ""
     run: Annotated[str, Field(description="An id for these predictions.")] = ""
-    type: Type = "parquet"
+    type: OutputType = "parquet"
 
 
 class Compression(BaseModel):
@@ -114,8 +114,8 @@ class Import(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    file: str = sent_file(description="The ID of an uploaded file.")
-    code: str = sent_file(
+    file: str = file_field(description="The ID of an uploaded file.")
+    code: str = file_field(
         "", description="The ID of an uploaded .tar.gz of the family's project, if any."
     )
     promote: bool = False
@@ -142,14 +142,14 @@ def search(
     """Returns the model versions that match all conditions, newest or best first."""
     conditions = condition or ()
     if after:
-        seen(who, platform, {"reference": after})
+        require_visible(who, platform, {"reference": after})
     if who.may(Role.VIEWER, EVERYWHERE):
         return search_versions(platform, conditions, sort, limit, after)
-    families, rows = families_in(platform), list[ModelSearchHit]()
+    families, rows = projects_by_family(platform), list[ModelSearchHit]()
     while len(rows) < limit:
-        page = search_versions(platform, conditions, sort, _AT_ONCE, after)
+        page = search_versions(platform, conditions, sort, _PAGE_SIZE, after)
         rows += [row for row in page if who.may(Role.VIEWER, families.get(row["family"], ""))]
-        if len(page) < _AT_ONCE:
+        if len(page) < _PAGE_SIZE:
             break
         after = f"{page[-1]['family']}:{page[-1]['version']}"
     return rows[:limit]
@@ -159,9 +159,9 @@ def search(
 def versions(platform: Platform, who: Identity, family: str = "") -> list[ListedModel]:
     """Lists model versions by family and number, optionally for one family."""
     if family:
-        seen(who, platform, {"family": family})
-    families = families_in(platform)
-    return visible(
+        require_visible(who, platform, {"family": family})
+    families = projects_by_family(platform)
+    return filter_visible(
         models.versions(platform, family or None), who, lambda row: families.get(row["family"], "")
     )
 
@@ -190,7 +190,9 @@ def compare(platform: Platform, reference: str, other: str) -> list[ComparedMode
 
 
 @operation("POST", "/models/{reference}/differences/{other}", Role.DEVELOPER, changes=False)
-def difference(platform: Platform, reference: str, other: str, advance: Advance) -> ModelDifference:
+def difference(
+    platform: Platform, reference: str, other: str, advance: ProgressCallback
+) -> ModelDifference:
     """Compares two versions' primary metric on the same rows, and tests significance."""
     versions = _version(platform, reference), _version(platform, other)
     return measure_difference(platform, *versions, advance)
@@ -199,7 +201,7 @@ def difference(platform: Platform, reference: str, other: str, advance: Advance)
 @operation("PATCH", "/models/{reference}/labels", Role.DEVELOPER)
 def label(platform: Platform, reference: str, request: Labels) -> ModelLabels:
     """Sets or removes a version's labels, and returns all of its labels."""
-    return models.label(platform, reference, request.labels, _WHO)
+    return models.label(platform, reference, request.labels, _CALLER)
 
 
 @operation("GET", "/families/{family}/aliases", Role.VIEWER)
@@ -212,14 +214,14 @@ def aliases(
     with platform.gallery() as gallery:
         check_family(gallery, family)
         moves = gallery.history(family)
-    return models.aliases_then(moves, read_moment(at)) if at else models.moves(moves)
+    return models.aliases_as_of(moves, parse_time(at)) if at else models.moves(moves)
 
 
 @operation("PUT", "/families/{family}/aliases/{alias}", Role.OWNER)
 def promote(platform: Platform, family: str, alias: str, request: Move) -> ModelPromotion:
     """Points an alias at a version; deployments that follow the alias move too."""
     reference, why = f"{family}:{request.version}", request.reason
-    return models.move_alias(platform, reference, alias, why, _WHO, force=request.force)
+    return models.move_alias(platform, reference, alias, why, _CALLER, force=request.force)
 
 
 @operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
@@ -228,7 +230,7 @@ def prune_models(platform: Platform, request: Pruning) -> ModelPruningResult:
     plan = plan_pruning(platform, request.keep, read_duration(request.older_than))
     result = plan.data()
     if not request.dry_run:
-        result["freed"] = prune(platform, plan, _WHO)
+        result["freed"] = prune(platform, plan, _CALLER)
     return result
 
 
@@ -242,7 +244,11 @@ def report(
     """Returns a version's evaluation report as HTML."""
     with TemporaryDirectory() as folder:
         out, costs = Path(folder) / "report.html", Costs(false_alarm, miss)
-        return Page(models.page_of(platform, _version(platform, reference), out, costs).read_text())
+        return Page(
+            models.write_evaluation_page(
+                platform, _version(platform, reference), out, costs
+            ).read_text()
+        )
 
 
 @operation("POST", "/models/{reference}/predictions", Role.VIEWER, changes=False)
@@ -251,7 +257,7 @@ def predict_rows(
     who: Identity,
     reference: str,
     request: Prediction,
-    advance: Advance,
+    advance: ProgressCallback,
     out: NewFile,
 ) -> BatchPredictionResult:
     """Writes batch predictions to a file, using point-in-time features."""
@@ -271,14 +277,14 @@ def predict_rows(
 
 
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER)
-def rebuild(platform: Platform, reference: str, advance: Advance) -> RebuiltModel:
+def rebuild(platform: Platform, reference: str, advance: ProgressCallback) -> RebuiltModel:
     """Retrains a version from its recorded inputs and checks that the package is identical."""
     return rebuild_version(platform, _version(platform, reference), advance)
 
 
 @operation("POST", "/models/{reference}/compression", Role.DEVELOPER)
 def compress(
-    platform: Platform, reference: str, request: Compression, advance: Advance
+    platform: Platform, reference: str, request: Compression, advance: ProgressCallback
 ) -> CompressionResult:
     """Compares cheaper variants of a version, and picks one."""
     version = _version(platform, reference)
@@ -286,7 +292,9 @@ def compress(
 
 
 @operation("POST", "/models/{reference}/export", Role.VIEWER, changes=False)
-def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -> ExportedModel:
+def export(
+    platform: Platform, reference: str, advance: ProgressCallback, out: NewFile
+) -> ExportedModel:
     """Writes a version into one signed file, which another installation can import."""
     advance("export", 0, 0)
     return export_version(platform, reference, Path(out))
@@ -294,15 +302,18 @@ def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -
 
 @operation("POST", "/families/{family}/imports", Role.DEVELOPER)
 def import_model(
-    platform: Platform, who: Identity, family: str, request: Import, advance: Advance
+    platform: Platform, who: Identity, family: str, request: Import, advance: ProgressCallback
 ) -> TrainingResult | ImportedModel:
     """Evaluates an externally trained model on the family's test rows, and registers it."""
-    project, folder = families_in(platform).get(family, EVERYWHERE), Path(request.code).parent
+    project, folder = (
+        projects_by_family(platform).get(family, EVERYWHERE),
+        Path(request.code).parent,
+    )
     if request.promote:
-        refuse_without(who, Role.OWNER, project)
+        require_role(who, Role.OWNER, project)
     if is_pickle(Path(request.file)) and who.name:  # a pickle can run arbitrary code
-        refuse_code(platform.settings, who, project)
-    code = request.code and project_in(
+        authorize_code_upload(platform.settings, who, project)
+    code = request.code and unpack_project(
         platform.settings, who, request.code, folder / "project", project
     )
     run = RunRequest(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, Moment, length_text, time_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -18,7 +18,7 @@ else:
     operations = lazy_module("tondo.app.monitoring.operations")
 
 
-class MonitoringMethods(Calls):
+class MonitoringMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for checking models in production."""
 
     def check(self, service: str) -> ConsistencyCheck:

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here, platform
+from tondo.app.client.session import current_client, platform
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
-    aligned,
-    brief,
+    align_columns,
+    format_short_time,
     note,
     show_list,
     show_one,
@@ -47,24 +47,24 @@ def check(
     Also shows what the monitor's rules decide.
     """
     if not acts:
-        result = here().check_monitor(name, until)
-        show_one(result, output, lambda: _text(result))
+        result = current_client().check_monitor(name, until)
+        show_one(result, output, lambda: _format_check(result))
         return
     for monitor in also or ():
         try:
-            _act_on(monitor, until)
+            _check_and_act(monitor, until)
         except Exception as error:  # recorded in the monitor's status; continue with the rest
             note(f"{monitor}: {getattr(error, 'what', error)}")
-    data = _act_on(name, until)
-    show_one(data, output, lambda: _text(data))
+    data = _check_and_act(name, until)
+    show_one(data, output, lambda: _format_check(data))
 
 
-def _act_on(name: str, until: str | None) -> MonitorCheck:
+def _check_and_act(name: str, until: str | None) -> MonitorCheck:
     """Checks a monitor as the platform's own jobs do."""
     from tondo.app.monitoring.service.acting import check_monitor
-    from tondo.app.operations.requests import end_of
+    from tondo.app.operations.requests import parse_cutoff
 
-    end = end_of(platform().clock, until)
+    end = parse_cutoff(platform().clock, until)
     with progress(f"monitor {name}") as advance:
         full_name = platform().called("Monitor", name)
         return check_monitor(platform(), full_name, end, advance, acts=True)
@@ -89,11 +89,11 @@ def quality(
     output: OutputOption = Output.table,
 ) -> None:
     """Score each version's logged predictions on real outcomes."""
-    scores = here().quality(family, since=since, until=until, every=every, within=within)
+    scores = current_client().quality(family, since=since, until=until, every=every, within=within)
     names = list(dict.fromkeys(name for row in scores["versions"] for name in row["metrics"]))
     columns: dict[str, Callable[[VersionQuality], object]] = {
         "VERSION": lambda row: row["version"],
-        "FROM": lambda row: brief(row["from"]),
+        "FROM": lambda row: format_short_time(row["from"]),
         "PREDICTIONS": lambda row: row["predictions"],
         "LABELLED": lambda row: row["labelled"],
         **{name.upper(): _metric(name) for name in names},
@@ -114,20 +114,20 @@ def _metric(name: str) -> Callable[[VersionQuality], float | None]:
     return lambda row: row["metrics"].get(name)
 
 
-def _text(data: MonitorCheck) -> str:
-    freshness = [_fresh(each) for each in data["freshness"]]
+def _format_check(data: MonitorCheck) -> str:
+    freshness = [_format_freshness(each) for each in data["freshness"]]
     header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE"]
     header += ["MISSING", "IN TRAINING", "NEW", "EXPECTED"]
     rules = [f"Rule/{n}: {rule['decision']}: {rule['why']}" for n, rule in data["rules"].items()]
     rules += [f"started {data['run']}"] if data.get("run") else []
-    table = aligned([header, *map(_cells, data["columns"])]) if data["columns"] else []
+    table = align_columns([header, *map(_cells, data["columns"])]) if data["columns"] else []
     return "\n".join([data["text"], *table, *freshness, *rules])
 
 
-def _fresh(source: SourceFreshness) -> str:
+def _format_freshness(source: SourceFreshness) -> str:
     if source["stale"]:
         return f"{source['source']}: STALE, no event for longer than the monitor allows"
-    return f"{source['source']}: newest event arrived at {brief(source['newest'])}"
+    return f"{source['source']}: newest event arrived at {format_short_time(source['newest'])}"
 
 
 def _cells(column: ColumnDrift) -> list[str]:

@@ -16,11 +16,11 @@ from tondo.app.monitoring.service import acting, served_check
 from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import seen, visible
-from tondo.app.operations.project_lookup import families_in
-from tondo.app.operations.requests import Until, end_of
-from tondo.app.times import read_duration, read_moment
-from tondo.features.system.progress import Advance
+from tondo.app.operations.permissions import filter_visible, require_visible
+from tondo.app.operations.project_lookup import projects_by_family
+from tondo.app.operations.requests import Until, parse_cutoff
+from tondo.app.times import parse_time, read_duration
+from tondo.features.system.progress import ProgressCallback
 
 
 class Quality(BaseModel):
@@ -36,24 +36,28 @@ class Quality(BaseModel):
 
 @operation("POST", "/monitors/{monitor}/check", Role.VIEWER, changes=False)
 def check_monitor(
-    platform: Platform, monitor: str, request: Until, advance: Advance
+    platform: Platform, monitor: str, request: Until, advance: ProgressCallback
 ) -> MonitorCheck:
     """Compares recent data with the champion's training data."""
-    return acting.check_monitor(platform, monitor, end_of(platform.clock, request.until), advance)
+    return acting.check_monitor(
+        platform, monitor, parse_cutoff(platform.clock, request.until), advance
+    )
 
 
 @operation("POST", "/families/{family}/quality", Role.VIEWER, changes=False)
-def quality(platform: Platform, family: str, request: Quality, advance: Advance) -> LiveQuality:
+def quality(
+    platform: Platform, family: str, request: Quality, advance: ProgressCallback
+) -> LiveQuality:
     """Scores each version's logged predictions on real outcomes."""
     with usage():
-        start, end = (read_moment(t) if t else None for t in (request.since, request.until))
+        start, end = (parse_time(t) if t else None for t in (request.since, request.until))
         period = Period(start, end, read_duration(request.every) if request.every else 0)
         within = read_duration(request.within)
     return live_quality(platform, family, period, within, advance)
 
 
 @operation("POST", "/services/{service}/check", Role.VIEWER)
-def check(platform: Platform, service: str, advance: Advance) -> ConsistencyCheck:
+def check(platform: Platform, service: str, advance: ProgressCallback) -> ConsistencyCheck:
     """Compares served feature values with their offline recomputation."""
     return served_check.check(platform, platform.library(), service, advance)
 
@@ -62,7 +66,7 @@ def check(platform: Platform, service: str, advance: Advance) -> ConsistencyChec
 def health(platform: Platform, who: Identity, family: str = "") -> list[ModelHealth]:
     """Returns the health findings for each champion, least healthy first."""
     if family:
-        seen(who, platform, {"family": family})
-    families = families_in(platform)
+        require_visible(who, platform, {"family": family})
+    families = projects_by_family(platform)
     rows = model_health(platform, family)
-    return visible(rows, who, lambda row: families.get(row["model"].partition(":")[0], ""))
+    return filter_visible(rows, who, lambda row: families.get(row["model"].partition(":")[0], ""))

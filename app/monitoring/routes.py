@@ -7,7 +7,7 @@ from typing import Annotated
 from fastapi import Query
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.monitoring.results.drift import RecordedDriftCheck
 from tondo.app.monitoring.results.served import LoggedPrediction, PredictionRecord
 from tondo.app.monitoring.service.acting import results
@@ -20,14 +20,14 @@ routes = Routes("Observations")
 
 
 @routes.add("GET", "/monitors/{monitor}/results", Role.VIEWER)
-def drift(platform: Installed, monitor: str) -> list[RecordedDriftCheck]:
+def drift(platform: PlatformDep, monitor: str) -> list[RecordedDriftCheck]:
     """Returns a monitor's recent check results, oldest first."""
     return results(platform.home, monitor)
 
 
 @routes.add("GET", "/record", Role.VIEWER, Scope.CHOSEN)
 def prediction_record(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     request: str,
     recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
@@ -39,7 +39,7 @@ def prediction_record(
 
 @routes.add("GET", "/families/{family}/predictions", Role.VIEWER)
 def latest_predictions(
-    platform: Installed, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
+    platform: PlatformDep, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
 ) -> list[LoggedPrediction]:
     """Returns a model family's latest logged predictions, newest first."""
     return latest_answers(platform.lake(), family, limit)

@@ -29,7 +29,7 @@ _KINDS = {
 }
 """The resource kind of each path parameter."""
 _PRIVATE_FIELDS = ("code",)
-_LONGEST_VALUE, _LONGEST_SUMMARY = 200, 500
+_MAX_VALUE_LENGTH, _MAX_SUMMARY_LENGTH = 200, 500
 
 
 def subject_of(
@@ -63,15 +63,19 @@ def subject_of(
     return ("Project", platform.project) if is_named else (PLATFORM, area)
 
 
-def summary_of(body: BaseModel | None) -> str:
+def summarize_request(body: BaseModel | None) -> str:
     """Summarizes a request's fields, omitting definitions, code, rows and folders."""
     fields = {} if body is None else body.model_dump(by_alias=True, exclude_unset=True)
     skipped = ("name", "table", *_PRIVATE_FIELDS)
-    parts = [f"{n}={_short(value)}" for n, value in fields.items() if value and n not in skipped]
-    return ", ".join(parts)[:_LONGEST_SUMMARY]
+    parts = [
+        f"{n}={_summarize_value(value)}"
+        for n, value in fields.items()
+        if value and n not in skipped
+    ]
+    return ", ".join(parts)[:_MAX_SUMMARY_LENGTH]
 
 
-def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str, str]:
+def call_outcome(operation: str, body: BaseModel | None, result: Any) -> tuple[str, str]:
     """Returns a completed call's outcome and reason. Some results indicate a failure."""
     if getattr(body, "dry_run", False):
         return DRY_RUN, ""
@@ -83,8 +87,8 @@ def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str
     return DONE, ""
 
 
-def _short(value: Any) -> str:
+def _summarize_value(value: Any) -> str:
     if isinstance(value, dict) or (isinstance(value, list) and isinstance(value[0], dict)):
         return f"({len(value)})"
     values = value if isinstance(value, list) else [value]
-    return " ".join(str(each).rpartition("/")[2] for each in values)[:_LONGEST_VALUE]
+    return " ".join(str(each).rpartition("/")[2] for each in values)[:_MAX_VALUE_LENGTH]

@@ -26,14 +26,19 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
 from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, outcome_of
-from tondo.app.installation.audit_log.record import on_record, record_failure
+from tondo.app.installation.audit_log.record import audit_attempt, record_failure
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.audit_entries import outcome_in, subject_of, summary_of
-from tondo.app.operations.permissions import forbidden, of_caller, refuse_without, seen
-from tondo.app.operations.project_lookup import SLASH, SUBJECTS, called
+from tondo.app.operations.audit_entries import call_outcome, subject_of, summarize_request
+from tondo.app.operations.permissions import (
+    forbidden,
+    require_role,
+    require_visible,
+    scope_to_caller,
+)
+from tondo.app.operations.project_lookup import SLASH, SUBJECTS, resolve_path_names
 from tondo.app.operations.reach import role_for
-from tondo.app.operations.starting_runs import check_on_record
-from tondo.features.system.progress import Advance
+from tondo.app.operations.starting_runs import check_run_recorded
+from tondo.features.system.progress import ProgressCallback
 from tondo.serving.web.problem import status_of
 
 interface: ContextVar[str] = ContextVar("tondo_interface", default="")
@@ -48,21 +53,21 @@ Page = NewType("Page", str)
 """An HTML page returned by an operation."""
 ROWS = "rows"
 """The request field for data files. It is the only field that also accepts folders."""
-_SENT: dict[str, Any] = {"format": "file"}
+_FILE_SCHEMA: dict[str, Any] = {"format": "file"}
 
 
-def sent_file(default: Any = ..., **options: Any) -> Any:
+def file_field(default: Any = ..., **options: Any) -> Any:
     """Declares a field that holds a file path or, over HTTP, an uploaded file's id."""
-    return Field(default, json_schema_extra=_SENT, **options)
+    return Field(default, json_schema_extra=_FILE_SCHEMA, **options)
 
 
-def sent_files(body: type[BaseModel]) -> Iterator[str]:
+def file_fields(body: type[BaseModel]) -> Iterator[str]:
     """Yields the names of a request model's file fields."""
     fields = body.model_fields.items()
-    return (name for name, field in fields if field.json_schema_extra == _SENT)
+    return (name for name, field in fields if field.json_schema_extra == _FILE_SCHEMA)
 
 
-def here(project: str = "") -> Identity:
+def local_identity(project: str = "") -> Identity:
     """Returns the operator identity of a local caller, optionally working in ``project``."""
     return Identity("", {EVERYWHERE: Role.OPERATOR}, project)
 
@@ -97,7 +102,7 @@ class Operation(Generic[P, R]):
         if not self.changes:
             return self.function(*arguments, **kwargs)
         bound = self.signature.bind(*arguments, **kwargs).arguments
-        return self._recorded(bound["platform"], caller.get() or here(), bound)
+        return self._recorded(bound["platform"], caller.get() or local_identity(), bound)
 
     @property
     def name(self) -> str:
@@ -110,17 +115,19 @@ class Operation(Generic[P, R]):
         return inspect.signature(self.function, eval_str=True)
 
     @property
-    def takes_long(self) -> bool:
+    def is_long_running(self) -> bool:
         """Whether the API runs the operation in the background while callers poll."""
-        return any(part.annotation == Advance for part in self.signature.parameters.values())
+        return any(
+            part.annotation == ProgressCallback for part in self.signature.parameters.values()
+        )
 
     @property
     def is_always_recorded(self) -> bool:
         """Whether every call is audited, rather than only failed calls."""
-        return self.changes and (bool(self.noted) or self.takes_long)
+        return self.changes and (bool(self.noted) or self.is_long_running)
 
     @property
-    def makes_file(self) -> bool:
+    def writes_file(self) -> bool:
         """Whether the operation writes an output file."""
         return any(part.annotation is NewFile for part in self.signature.parameters.values())
 
@@ -130,7 +137,7 @@ class Operation(Generic[P, R]):
         bodies = (p.annotation for p in self.parts.values() if is_body(p.annotation))
         return {name for body in bodies for name in body.model_fields}
 
-    def reads_many(self, field: str) -> bool:
+    def accepts_many_files(self, field: str) -> bool:
         """Checks whether a request field accepts multiple files."""
         bodies = [p.annotation for p in self.parts.values() if is_body(p.annotation)]
         return any(body.model_fields[field].annotation == list[str] for body in bodies)
@@ -138,7 +145,7 @@ class Operation(Generic[P, R]):
     @property
     def parts(self) -> Mapping[str, inspect.Parameter]:
         """The parameters that callers pass, excluding injected ones."""
-        injected_types = (Platform, Identity, Advance, NewFile)
+        injected_types = (Platform, Identity, ProgressCallback, NewFile)
         parts = self.signature.parameters.items()
         return {name: part for name, part in parts if part.annotation not in injected_types}
 
@@ -149,9 +156,9 @@ class Operation(Generic[P, R]):
     def named(self, platform: Platform, who: Identity, **arguments: Any) -> dict[str, Any]:
         """Resolves resource names and validates request bodies. Raises BadInput."""
         bodies = {name: p.annotation for name, p in self.parts.items() if is_body(p.annotation)}
-        with self.errors_on_record(platform, who, arguments):
-            names = called(of_caller(platform, who), self._in_path(arguments))
-            models = {name: checked(kind, arguments[name]) for name, kind in bodies.items()}
+        with self.audit_errors(platform, who, arguments):
+            names = resolve_path_names(scope_to_caller(platform, who), self._path_params(arguments))
+            models = {name: validate_body(kind, arguments[name]) for name, kind in bodies.items()}
         return {**arguments, **names, **models}
 
     def run(self, platform: Platform, who: Identity, **arguments: Any) -> R:
@@ -165,14 +172,14 @@ class Operation(Generic[P, R]):
     def check(self, platform: Platform, who: Identity, **arguments: Any) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
         try:
-            check_caller(platform, who, self.role, self.scope, self._in_path(arguments))
+            check_caller(platform, who, self.role, self.scope, self._path_params(arguments))
         except TondoError as error:
             self._record_refusal(platform, arguments, error)
             raise
 
     def request(self, **arguments: Any) -> tuple[str, str, Any, dict[str, Any]]:
         """Returns the HTTP method, path, body and query for a call to the control API."""
-        parts = self._in_path(arguments)
+        parts = self._path_params(arguments)
         names = {name: quote(text.replace("/", SLASH), safe="") for name, text in parts.items()}
         path = self.path.format(**names)
         rest = {
@@ -184,12 +191,12 @@ class Operation(Generic[P, R]):
         return self.method, path, next(iter(bodies), None), rest
 
     @contextmanager
-    def errors_on_record(
+    def audit_errors(
         self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
     ) -> Iterator[None]:
         """Records failed changes and denied reads in the audit log."""
         try:
-            with self._hiding(who):
+            with self._hide_missing(who):
                 yield
         except BaseException as error:
             if self.changes:
@@ -201,15 +208,15 @@ class Operation(Generic[P, R]):
     def _recorded(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> R:
         function: Callable[..., R] = self.function
         if not self.is_always_recorded:
-            with self.errors_on_record(platform, who, arguments):
+            with self.audit_errors(platform, who, arguments):
                 return function(**arguments)
         entry = self._entry(platform, who, arguments)
-        with on_record(platform, *entry) as attempt, self._hiding(who):
+        with audit_attempt(platform, *entry) as attempt, self._hide_missing(who):
             result = function(**arguments)
-            attempt.outcome, attempt.reason = outcome_in(self.name, _body(arguments), result)
+            attempt.outcome, attempt.reason = call_outcome(self.name, _body(arguments), result)
         return result
 
-    def _hiding(self, who: Identity) -> AbstractContextManager[None]:
+    def _hide_missing(self, who: Identity) -> AbstractContextManager[None]:
         """Treats NotFound as a denial if the operation does its own access checks."""
         is_checked = any(f"{{{name}}}" in self.path for name in SUBJECTS)
         return nullcontext() if is_checked else _hidden_from(who)
@@ -218,7 +225,7 @@ class Operation(Generic[P, R]):
         self, platform: Platform, arguments: Mapping[str, Any], error: BaseException
     ) -> None:
         if isinstance(error, TondoError) and outcome_of(error) == REFUSED:
-            path = _API + self.path.format_map(defaultdict(str, self._in_path(arguments)))
+            path = _API + self.path.format_map(defaultdict(str, self._path_params(arguments)))
             method = " via ".join(filter(None, (self.method, interface.get())))
             details = f"{method}: {status_of(error)[1]}"
             record_failure(platform, error, ACCESS, path, "refuse", details)
@@ -227,13 +234,13 @@ class Operation(Generic[P, R]):
         self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
     ) -> tuple[str, str, str, str]:
         """Returns a call's kind, name, action and details for the audit log."""
-        body, path = _body(arguments), self._in_path(arguments)
-        kind, name = subject_of(of_caller(platform, who), self.path, path, body, self.noted)
+        body, path = _body(arguments), self._path_params(arguments)
+        kind, name = subject_of(scope_to_caller(platform, who), self.path, path, body, self.noted)
         via = f"via {interface.get()}" if interface.get() else ""
-        details = ", ".join(filter(None, (summary_of(body), via)))
+        details = ", ".join(filter(None, (summarize_request(body), via)))
         return kind, name, self.name.replace("_", " "), details
 
-    def _in_path(self, arguments: Mapping[str, Any]) -> dict[str, str]:
+    def _path_params(self, arguments: Mapping[str, Any]) -> dict[str, str]:
         return {name: str(each) for name, each in arguments.items() if f"{{{name}}}" in self.path}
 
 
@@ -263,7 +270,7 @@ def is_body(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, BaseModel)
 
 
-def checked(kind: type[Body], body: Any) -> Body:
+def validate_body(kind: type[Body], body: Any) -> Body:
     """Validates a request body against its model. Raises BadInput."""
     try:
         return kind.model_validate(body)
@@ -281,18 +288,18 @@ def check_caller(
     Raises Forbidden and NotFound.
     """
     with _hidden_from(who):
-        names = {**path, **called(of_caller(platform, who), path)}
+        names = {**path, **resolve_path_names(scope_to_caller(platform, who), path)}
     if "run" in names:
-        check_on_record(platform, who, names["run"])
+        check_run_recorded(platform, who, names["run"])
     if SUBJECTS.keys() & names.keys():
         with _hidden_from(who):
-            projects = seen(who, platform, names)
+            projects = require_visible(who, platform, names)
         for project in projects:
             if role is Role.DEVELOPER and "kind" in names and not who.may(role, project):
                 role = role_for(kind_of(names["kind"]))  # the hint must name a role that works
-            refuse_without(who, role, project)
+            require_role(who, role, project)
     elif scope is Scope.EVERYWHERE:
-        refuse_without(who, role, EVERYWHERE)
+        require_role(who, role, EVERYWHERE)
     elif not who.may_somewhere(role):
         raise forbidden(who, role, "any project")
     return names

@@ -9,9 +9,9 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import TondoError
-from tondo.app.installation.audit_log.record import mark_recorded, try_on_record
+from tondo.app.installation.audit_log.record import mark_recorded, try_record_change
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.jobs.work import Desk
+from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.results import CancelledWork, UploadedFile, WorkState
 from tondo.features.reading.files import data_files
@@ -31,7 +31,7 @@ class SentRows(BaseModel):
 def send_rows(platform: Platform, who: Identity, request: SentRows) -> UploadedFile:
     """Stores rows in a file that is retained for a day, and returns its id."""
     text = orjson.dumps(request.rows)
-    return {"file": Desk(platform.home.work).receive(who.name, "rows.json", text)}
+    return {"file": OperationStore(platform.home.work).receive(who.name, "rows.json", text)}
 
 
 @operation("GET", "/files/{file}/rows", Role.VIEWER, Scope.CHOSEN)
@@ -42,7 +42,7 @@ def read_rows(
     limit: Annotated[int, Field(ge=1, le=100)] = 100,
 ) -> list[dict[str, Any]]:
     """Returns the first rows of an uploaded file or an operation's output file."""
-    path = Desk(platform.home.work).rows(who.name, file)
+    path = OperationStore(platform.home.work).rows(who.name, file)
     columns = preview(data_files([path])[0], Format(), None, limit).columns
     return [
         {column.name: column.values[row] for column in columns}
@@ -53,7 +53,7 @@ def read_rows(
 @operation("GET", "/work/{work}/state", Role.VIEWER, Scope.CHOSEN)
 def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
     """Returns the result or progress of background work, or its error if it failed."""
-    store = Desk(platform.home.work)
+    store = OperationStore(platform.home.work)
     progress = store.progress(who.name, work)
     try:
         result = store.result(who.name, work)
@@ -67,6 +67,6 @@ def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)
 def cancel_work(platform: Platform, who: Identity, work: str) -> CancelledWork:
     """Cancels running background work."""
-    if Desk(platform.home.work).cancel(who.name, work):
-        try_on_record(platform, "Work", work, "cancel")
+    if OperationStore(platform.home.work).cancel(who.name, work):
+        try_record_change(platform, "Work", work, "cancel")
     return {"cancelled": work}

@@ -12,8 +12,8 @@ from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.project_lookup import families_in, projects_of, subject_of
-from tondo.app.operations.project_quotas import limited_by_path
+from tondo.app.operations.project_lookup import projects_by_family, projects_of, subject_of
+from tondo.app.operations.project_quotas import quota_projects_in_path
 from tondo.serving.errors import Forbidden
 
 Row = TypeVar("Row")
@@ -22,7 +22,7 @@ _CHECK_NAME = "Check the name, and that you have access to its project."
 _SUGGESTIONS = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
 
 
-def refuse_without(identity: Identity, role: Role, project: str) -> None:
+def require_role(identity: Identity, role: Role, project: str) -> None:
     """Raises Forbidden if a caller does not have a role in a project."""
     if identity.may(role, project):
         return
@@ -48,7 +48,7 @@ def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
         return Forbidden(f"{identity.name} needs the operator role", "Ask an operator to do this.")
     if where == ANY_PROJECT:
         message = f"{identity.name} needs the {role.word} role in a project"
-        return Forbidden(message, _how_to_get(identity, role))
+        return Forbidden(message, _access_hint(identity, role))
     message = f"{identity.name} needs the {role.word} role in {where}"
     return Forbidden(message, "Ask an operator to do this.")
 
@@ -56,10 +56,10 @@ def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
 def no_access(identity: Identity, role: Role) -> Forbidden:
     """Builds the error for a project hidden from the caller, without revealing its name."""
     message = "this refers to a project that you don't have access to"
-    return Forbidden(message, _how_to_get(identity, role))
+    return Forbidden(message, _access_hint(identity, role))
 
 
-def _how_to_get(identity: Identity, role: Role) -> str:
+def _access_hint(identity: Identity, role: Role) -> str:
     if identity.name.startswith(KEY):
         return f"Ask an owner of the project for a key with the {role.word} role."
     return f'Ask an owner of the project to add "{identity.name}: {role.word}" to its members.'
@@ -74,7 +74,7 @@ def not_found(noun: str, name: str) -> NotFound:
 
 
 @contextmanager
-def hidden_as(identity: Identity, noun: str, name: str) -> Iterator[None]:
+def mask_not_found(identity: Identity, noun: str, name: str) -> Iterator[None]:
     """Replaces any NotFound by ``not_found``, unless the caller can see all projects."""
     try:
         yield
@@ -84,7 +84,7 @@ def hidden_as(identity: Identity, noun: str, name: str) -> Iterator[None]:
         raise not_found(noun, name) from None
 
 
-def of_caller(platform: Platform, who: Identity) -> Platform:
+def scope_to_caller(platform: Platform, who: Identity) -> Platform:
     """Returns a view of the platform that resolves names in the caller's project.
 
     A caller with a role in only one project works in that one.
@@ -94,11 +94,13 @@ def of_caller(platform: Platform, who: Identity) -> Platform:
     return replace(platform, project=project, identity=who)
 
 
-def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
+def require_visible(
+    identity: Identity, platform: Platform, path: Mapping[str, str]
+) -> frozenset[str]:
     """Returns the projects of a path's resources. Raises NotFound if any is missing or hidden."""
-    if quota_projects := limited_by_path(platform, identity, path):
+    if quota_projects := quota_projects_in_path(platform, identity, path):
         return quota_projects
-    with hidden_as(identity, *subject_of(path)):
+    with mask_not_found(identity, *subject_of(path)):
         projects = projects_of(platform, path)
         if not all(identity.may(Role.VIEWER, project) for project in projects):
             raise NotFound("one of these projects is hidden")
@@ -107,16 +109,18 @@ def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> fro
 
 def visible_families(platform: Platform, who: Identity) -> Callable[[str], bool]:
     """Returns a predicate that checks whether the caller can see a model family."""
-    projects = families_in(platform)
+    projects = projects_by_family(platform)
     return lambda family: who.may(Role.VIEWER, projects.get(family, ""))
 
 
-def without_names(text: str) -> str:
+def strip_suggestions(text: str) -> str:
     """Removes suggestions from a message, since they could name other projects' resources."""
     return _SUGGESTIONS.sub("", text)
 
 
-def visible(rows: Iterable[Row], identity: Identity, project: Callable[[Row], str]) -> list[Row]:
+def filter_visible(
+    rows: Iterable[Row], identity: Identity, project: Callable[[Row], str]
+) -> list[Row]:
     """Filters rows to the projects that the caller can access."""
     return [row for row in rows if identity.may(Role.VIEWER, project(row))]
 
@@ -124,4 +128,4 @@ def visible(rows: Iterable[Row], identity: Identity, project: Callable[[Row], st
 def check_alias_owner(platform: Platform, who: Identity, spec: DeploymentSpec) -> None:
     """Raises Forbidden if a deployment follows an alias in a family the caller doesn't own."""
     if isinstance(spec.reference, str):
-        refuse_without(who, Role.OWNER, families_in(platform).get(spec.family, ""))
+        require_role(who, Role.OWNER, projects_by_family(platform).get(spec.family, ""))

@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import stored_run
 from tondo.training.gallery import read_reference
 
-Subject = Callable[[Platform, Mapping[str, str]], str]
+ProjectLookup = Callable[[Platform, Mapping[str, str]], str]
 
 
 def projects_of(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
@@ -30,13 +30,13 @@ def subject_of(path: Mapping[str, str]) -> tuple[str, str]:
     return next(nouns, ""), '" or "'.join(dict.fromkeys(path[name] for name in arguments))
 
 
-def families_in(platform: Platform) -> Mapping[str, str]:
+def projects_by_family(platform: Platform) -> Mapping[str, str]:
     """Maps each model family to its project."""
     with platform.catalog() as catalog:
         return {each.name: each.project for each in catalog.resources("ModelFamily")}
 
 
-def homes_in(platform: Platform) -> Callable[[str], str]:
+def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
     """Returns a function that maps an audit subject to its project, or to "" if deleted."""
 
     @cache
@@ -47,33 +47,33 @@ def homes_in(platform: Platform) -> Callable[[str], str]:
         with platform.catalog() as catalog:
             stored = catalog.find(kind, name)
         if stored is None:
-            return family_home(platform, subject.partition("@")[0].partition(":")[0])
-        return _home(platform, stored.resource)
+            return family_project(platform, subject.partition("@")[0].partition(":")[0])
+        return _find_project(platform, stored.resource)
 
     return find_project
 
 
-def family_home(platform: Platform, family: str) -> str:
+def family_project(platform: Platform, family: str) -> str:
     """Returns a model family's project, or "" if the family was never applied."""
     with platform.catalog() as catalog:
         stored = catalog.find("ModelFamily", family)
     return "" if stored is None else stored.resource.project
 
 
-def home_of(resource: Resource, families: Mapping[str, str]) -> str:
+def resource_project(resource: Resource, families: Mapping[str, str]) -> str:
     """Returns a resource's project. A run without a project inherits its model's."""
     if resource.kind == "Run":
         return resource.project or families.get(resource.spec["model"], "")
     return resource.name if resource.kind == "Project" else resource.project
 
 
-def _home(platform: Platform, resource: Resource) -> str:
+def _find_project(platform: Platform, resource: Resource) -> str:
     """Returns a resource's project without loading every model family."""
     model = resource.spec["model"] if resource.kind == "Run" else ""
-    return home_of(resource, {model: family_home(platform, model)} if model else {})
+    return resource_project(resource, {model: family_project(platform, model)} if model else {})
 
 
-def _of(kind: str, argument: str) -> Subject:
+def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
     return lambda platform, path: _resource(platform, kind, path[argument])
 
 
@@ -87,7 +87,7 @@ def _resource(platform: Platform, kind: str, name: str) -> str:
             if stored is None and previous is not None
             else catalog.get(kind, name).resource
         )
-    return _home(platform, resource)
+    return _find_project(platform, resource)
 
 
 def _view(platform: Platform, name: str) -> str:
@@ -97,12 +97,12 @@ def _view(platform: Platform, name: str) -> str:
     return _resource(platform, "FeatureView" if has_source else "RequestView", name)
 
 
-def _family(argument: str) -> Subject:
+def _family_lookup(argument: str) -> ProjectLookup:
     """Returns a lookup for the project of the model named by a path parameter."""
-    return lambda platform, path: family_home(platform, read_reference(path[argument])[0])
+    return lambda platform, path: family_project(platform, read_reference(path[argument])[0])
 
 
-def called(platform: Platform, path: Mapping[str, str]) -> dict[str, str]:
+def resolve_path_names(platform: Platform, path: Mapping[str, str]) -> dict[str, str]:
     """Resolves the resource names in a path to their stored names."""
     kinds = _KINDS if "kind" not in path else {**_KINDS, "name": kind_of(path["kind"])}
     path_kinds = {name: kind for name, kind in kinds.items() if name in path}
@@ -128,18 +128,20 @@ _KINDS: Mapping[str, str] = {
 
 _NOUNS = {"family": "Model", "other": "Model", "reference": "Model", "service": "Feature service"}
 
-SUBJECTS: Mapping[str, Subject] = {
-    "deployment": _of("Deployment", "deployment"),
-    "experiment": _of("Experiment", "experiment"),
-    "family": _family("family"),
-    "monitor": _of("Monitor", "monitor"),
+SUBJECTS: Mapping[str, ProjectLookup] = {
+    "deployment": _resource_lookup("Deployment", "deployment"),
+    "experiment": _resource_lookup("Experiment", "experiment"),
+    "family": _family_lookup("family"),
+    "monitor": _resource_lookup("Monitor", "monitor"),
     "name": lambda platform, path: _resource(platform, kind_of(path["kind"]), path["name"]),
-    "other": _family("other"),
-    "reference": _family("reference"),
-    "run": lambda platform, path: _home(platform, stored_run(platform, path["run"]).resource),
-    "schedule": _of("Schedule", "schedule"),
-    "service": _of("FeatureService", "service"),
-    "source": _of("Source", "source"),
+    "other": _family_lookup("other"),
+    "reference": _family_lookup("reference"),
+    "run": lambda platform, path: _find_project(
+        platform, stored_run(platform, path["run"]).resource
+    ),
+    "schedule": _resource_lookup("Schedule", "schedule"),
+    "service": _resource_lookup("FeatureService", "service"),
+    "source": _resource_lookup("Source", "source"),
     "view": lambda platform, path: _view(platform, path["view"]),
 }
 """The project lookup function for each path parameter that names a resource."""

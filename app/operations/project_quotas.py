@@ -18,7 +18,9 @@ def limited_projects(who: Identity, resource: Resource) -> frozenset[str]:
     return frozenset(each for each in who.roles if fnmatchcase(each, resource.spec["given"]))
 
 
-def limited_by_path(platform: Platform, who: Identity, path: Mapping[str, str]) -> frozenset[str]:
+def quota_projects_in_path(
+    platform: Platform, who: Identity, path: Mapping[str, str]
+) -> frozenset[str]:
     """Returns the caller's projects that the quota in an API path applies to."""
     if "name" not in path or kind_of(path["kind"]) != "Quota":
         return frozenset()

@@ -12,26 +12,26 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from tondo.app.access.roles import EVERYWHERE, Role
-from tondo.app.catalog.chains import homes_of_logs
-from tondo.app.catalog.dependents import named_in, needs_of
+from tondo.app.catalog.chains import prediction_log_projects
+from tondo.app.catalog.dependents import dependencies_of, referenced_resource
 from tondo.app.catalog.reads import tables_read
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.operations.project_lookup import home_of
+from tondo.app.operations.project_lookup import resource_project
 from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 
-Need = tuple[Role, str]
+RequiredRole = tuple[Role, str]
 """A role, and the project in which a change needs it."""
-_ACTING = frozenset({"Rule", "Schedule"})
-_OWNED = frozenset({"Chain", "Deployment", "Experiment", "Project", *_ACTING})
+_AUTOMATION_KINDS = frozenset({"Rule", "Schedule"})
+_OWNER_ONLY_KINDS = frozenset({"Chain", "Deployment", "Experiment", "Project", *_AUTOMATION_KINDS})
 """The kinds that only owners can change, because they affect production directly."""
 
 
 @dataclass(frozen=True)
-class Reach:
+class ChangePermissions:
     """Computes the roles that a change requires across projects.
 
     ``resources`` covers the state before and after the change, and ``families`` lists the model
@@ -44,41 +44,41 @@ class Reach:
     tables: Collection[str] = field(default=())
     applied: Collection[Resource] = field(default=())
 
-    def needs(self, resource: Resource) -> Iterator[Need]:
+    def needs(self, resource: Resource) -> Iterator[RequiredRole]:
         """Yields the roles required to change a resource, starting with its own project."""
         is_for_all = resource.kind == "Quota"
-        yield role_for(resource.kind), EVERYWHERE if is_for_all else home_of(resource, {})
-        yield from self.reading(needs_of(resource))
+        yield role_for(resource.kind), EVERYWHERE if is_for_all else resource_project(resource, {})
+        yield from self.reading(dependencies_of(resource))
         for table in tables_read(resource):
-            yield from ((Role.VIEWER, project) for project in self._readable_in(table))
+            yield from ((Role.VIEWER, project) for project in self._table_projects(table))
             if resource.kind == "Source":  # which can also write to it
-                yield from ((Role.DEVELOPER, project) for project in self._readable_in(table))
-        if resource.kind in _ACTING:
-            yield from self._acted_on(resource)
+                yield from ((Role.DEVELOPER, project) for project in self._table_projects(table))
+        if resource.kind in _AUTOMATION_KINDS:
+            yield from self._target_roles(resource)
         elif resource.kind == "Monitor":
-            yield from self._watched(resource)
+            yield from self._monitor_roles(resource)
         elif resource.kind == "Deployment":
-            yield from self._served(DeploymentSpec.model_validate(resource.spec))
+            yield from self._deployment_roles(DeploymentSpec.model_validate(resource.spec))
         elif resource.kind == "Chain":
             for part in resource.spec["parts"]:
                 yield from ((Role.VIEWER, project) for project in self._models[part["model"]])
         elif resource.kind == "Experiment":
             model = ExperimentSpec.model_validate(resource.spec).model
             yield from ((Role.OWNER, project) for project in self._models[model] or {EVERYWHERE})
-            yield from ((Role.OWNER, project) for project in self._in_layer(resource))
+            yield from ((Role.OWNER, project) for project in self._layer_projects(resource))
         elif resource.kind == "Source":
-            yield from ((Role.DEVELOPER, project) for project in self._sharing(resource))
+            yield from ((Role.DEVELOPER, project) for project in self._storage_projects(resource))
 
-    def reading(self, addresses: Iterable[str]) -> Iterator[Need]:
+    def reading(self, addresses: Iterable[str]) -> Iterator[RequiredRole]:
         """Yields the roles required to read resources. Shared resources require none."""
         for address in addresses:
-            project = self._homes.get(address)
+            project = self._projects.get(address)
             if project is not None and not self._sharing_rules.is_shared(
                 project, address.partition("/")[2]
             ):
                 yield Role.VIEWER, project
 
-    def _readable_in(self, table: str) -> set[str]:
+    def _table_projects(self, table: str) -> set[str]:
         """Returns the projects whose data is in a table.
 
         A table without an owner counts as belonging to all projects, as does a name that the
@@ -97,33 +97,33 @@ class Reach:
             projects.add(self._last_owner.get(storage, EVERYWHERE))
         return projects or {EVERYWHERE}
 
-    def _acted_on(self, resource: Resource) -> Iterator[Need]:
+    def _target_roles(self, resource: Resource) -> Iterator[RequiredRole]:
         """Yields the role required for a rule's or schedule's target.
 
         Patterns match only within the project. An unused name requires the role everywhere, since
         any project could claim it later.
         """
-        target = named_in(resource)
+        target = referenced_resource(resource)
         if target is not None and not is_pattern(target[1]):
-            yield Role.OWNER, self._homes.get("/".join(target), EVERYWHERE)
+            yield Role.OWNER, self._projects.get("/".join(target), EVERYWHERE)
 
-    def _watched(self, resource: Resource) -> Iterator[Need]:
+    def _monitor_roles(self, resource: Resource) -> Iterator[RequiredRole]:
         """Requires the owner role to monitor another project's model: a rule could retrain it."""
-        project = self._homes.get(f"ModelFamily/{resource.spec['family']}", resource.project)
+        project = self._projects.get(f"ModelFamily/{resource.spec['family']}", resource.project)
         if project != resource.project:
             yield Role.OWNER, project
 
-    def _served(self, spec: DeploymentSpec) -> Iterator[Need]:
+    def _deployment_roles(self, spec: DeploymentSpec) -> Iterator[RequiredRole]:
         yield from ((Role.OWNER, project) for project in self._models[spec.served_as])
         yield from ((Role.VIEWER, project) for project in self._models[spec.fallback.model])
-        if spec.family in self.families and f"ModelFamily/{spec.family}" not in self._homes:
+        if spec.family in self.families and f"ModelFamily/{spec.family}" not in self._projects:
             yield Role.VIEWER, EVERYWHERE
 
-    def _sharing(self, resource: Resource) -> set[str]:
+    def _storage_projects(self, resource: Resource) -> set[str]:
         """Returns the projects with sources on the same table or stream."""
-        return {project for storage in _places(resource) for project in self._tables[storage]}
+        return {project for storage in _storage_keys(resource) for project in self._tables[storage]}
 
-    def _in_layer(self, experiment: Resource) -> set[str]:
+    def _layer_projects(self, experiment: Resource) -> set[str]:
         """Returns the projects whose experiments compete for traffic in the same layer."""
         return self._layers[experiment.spec.get("layer") or experiment.name]
 
@@ -136,8 +136,8 @@ class Reach:
         return projects
 
     @cached_property
-    def _homes(self) -> dict[str, str]:
-        return {each.address: home_of(each, {}) for each in self.resources}
+    def _projects(self) -> dict[str, str]:
+        return {each.address: resource_project(each, {}) for each in self.resources}
 
     @cached_property
     def _sharing_rules(self) -> Visibility:
@@ -147,12 +147,15 @@ class Reach:
     def _last_owner(self) -> dict[str, str]:
         """The project of the latest source on each table and stream."""
         sources = (each for each in self.applied if each.kind == "Source")
-        return {storage: each.project for each in sources for storage in _places(each)}
+        return {storage: each.project for each in sources for storage in _storage_keys(each)}
 
     @cached_property
     def _logs(self) -> dict[str, str]:
         """The project of each model whose predictions are in a table."""
-        return {**dict.fromkeys(self.families, EVERYWHERE), **homes_of_logs(self.resources)}
+        return {
+            **dict.fromkeys(self.families, EVERYWHERE),
+            **prediction_log_projects(self.resources),
+        }
 
     @cached_property
     def _models(self) -> defaultdict[str, set[str]]:
@@ -169,7 +172,7 @@ class Reach:
     def _tables(self) -> defaultdict[str, set[str]]:
         projects = defaultdict[str, set[str]](set)
         for resource in self.resources:
-            for storage in _places(resource) if resource.kind == "Source" else ():
+            for storage in _storage_keys(resource) if resource.kind == "Source" else ():
                 projects[storage].add(resource.project)
         return projects
 
@@ -178,10 +181,10 @@ def role_for(kind: str) -> Role:
     """Returns the role required to change a resource of this kind in its own project."""
     if kind in ("Quota", "Run"):  # runs record quota usage and gate decisions
         return Role.OPERATOR
-    return Role.OWNER if kind in _OWNED else Role.DEVELOPER
+    return Role.OWNER if kind in _OWNER_ONLY_KINDS else Role.DEVELOPER
 
 
-def _places(source: Resource) -> Iterator[str]:
+def _storage_keys(source: Resource) -> Iterator[str]:
     definition = source.definition
     if isinstance(definition, Source):
         yield f"table {definition.table}"

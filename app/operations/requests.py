@@ -7,7 +7,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.errors import usage
-from tondo.app.times import read_moment
+from tondo.app.times import parse_time
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock
 
@@ -30,7 +30,7 @@ class Written(BaseModel):
             return Format(**self.model_dump())
 
 
-Type = Literal["parquet", "csv", "arrow"]
+OutputType = Literal["parquet", "csv", "arrow"]
 """The supported output file types."""
 Definitions = Annotated[
     list[Any],
@@ -46,12 +46,12 @@ class Until(BaseModel):
     until: str | None = None
 
 
-def end_of(clock: Clock, until: str | None) -> int:
+def parse_cutoff(clock: Clock, until: str | None) -> int:
     """Parses a cutoff time as UTC microseconds, defaulting to now. Raises Usage."""
     with usage():
-        return clock.now() if until is None else read_moment(until)
+        return clock.now() if until is None else parse_time(until)
 
 
-def optional_moment(text: str | None) -> int | None:
+def parse_optional_time(text: str | None) -> int | None:
     """Parses a time as UTC microseconds, or returns None if it is empty."""
-    return read_moment(text) if text else None
+    return parse_time(text) if text else None

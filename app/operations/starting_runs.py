@@ -8,12 +8,12 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import requested_family
-from tondo.app.operations.project_lookup import family_home
+from tondo.app.operations.project_lookup import family_project
 
 _RUN_ID = re.compile(r"\w[\w.-]*")
 
 
-def check_on_record(platform: Platform, who: Identity, run: str) -> None:
+def check_run_recorded(platform: Platform, who: Identity, run: str) -> None:
     """Raises NotFound if a run that the caller can see was submitted but not yet recorded.
 
     Clients poll a run from the moment they start it. This 404 hides nothing, so unlike the usual
@@ -25,5 +25,5 @@ def check_on_record(platform: Platform, who: Identity, run: str) -> None:
         if catalog.find("Run", run) is not None:
             return
     family = requested_family(platform.home.training / run)
-    if family is not None and who.may(Role.VIEWER, family_home(platform, family)):
+    if family is not None and who.may(Role.VIEWER, family_project(platform, family)):
         raise NotFound(f'Run "{run}" not found', "If it was just started, try again in a moment.")

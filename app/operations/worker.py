@@ -27,26 +27,35 @@ from tondo.app.installation.audit_log.record import current_work
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
 from tondo.app.installation.jobs.submitters import submitter_for, variables_for
-from tondo.app.installation.jobs.work import REQUEST, Desk, file_place
-from tondo.app.operations.declaring import ROWS, AnyOperation, NewFile, checked, is_body, sent_files
+from tondo.app.installation.jobs.work import REQUEST, OperationStore, entry_file_path
+from tondo.app.operations.declaring import (
+    ROWS,
+    AnyOperation,
+    NewFile,
+    file_fields,
+    is_body,
+    validate_body,
+)
 from tondo.app.operations.results import StartedWork
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
-_PAUSE_S = 0.2
+_PROGRESS_INTERVAL_S = 0.2
 """The minimum interval between progress updates."""
 
 
-def begin(platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any) -> Any:
+def start_operation(
+    platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any
+) -> Any:
     """Runs an operation, or starts a long-running one and returns its ``work`` id.
 
     File arguments are the ids of the caller's uploads.
     """
-    store = Desk(platform.home.work)
-    with operation.errors_on_record(platform, who, arguments):
-        values = {name: _with_files(store, who, value) for name, value in arguments.items()}
-    if not operation.takes_long:
+    store = OperationStore(platform.home.work)
+    with operation.audit_errors(platform, who, arguments):
+        values = {name: _resolve_uploads(store, who, value) for name, value in arguments.items()}
+    if not operation.is_long_running:
         return operation.run(platform, who, **values)
-    json_arguments = {name: _plain(value) for name, value in values.items()}
+    json_arguments = {name: _to_json(value) for name, value in values.items()}
     request = {
         "module": operation.function.__module__,
         "operation": operation.name,
@@ -54,16 +63,16 @@ def begin(platform: Platform, who: Identity, operation: AnyOperation, **argument
         "who": asdict(who),
         "variables": variables_for(submitter_for(platform, who, who.project)),
     }
-    with operation.errors_on_record(platform, who, arguments):
+    with operation.audit_errors(platform, who, arguments):
         return StartedWork(work=store.begin(who.name, platform.home.root, request))
 
 
-def _with_files(store: Desk, who: Identity, value: Any) -> Any:
+def _resolve_uploads(store: OperationStore, who: Identity, value: Any) -> Any:
     """Replaces the upload ids in a request body with file paths."""
     if not isinstance(value, BaseModel):
         return value
     paths: dict[str, Any] = {}
-    for name in sent_files(type(value)):
+    for name in file_fields(type(value)):
         file_ids = getattr(value, name)
         find = store.rows if name == ROWS else store.file
         if isinstance(file_ids, list):
@@ -73,7 +82,7 @@ def _with_files(store: Desk, who: Identity, value: Any) -> Any:
     return value.model_copy(update=paths)
 
 
-def _plain(value: Any) -> Any:
+def _to_json(value: Any) -> Any:
     is_body = isinstance(value, BaseModel)
     return value.model_dump(by_alias=True, exclude_unset=True) if is_body else value
 
@@ -85,7 +94,7 @@ def main(folder: Path) -> int:
     request = orjson.loads((folder / REQUEST).read_bytes())
     os.environ.update(request.pop("variables", {}))  # a model's code acts as the caller too
     try:
-        write_result(folder, _answer(folder, **request))
+        write_result(folder, _run_request(folder, **request))
     except Exception as error:
         logging.exception("%s failed", request["operation"])
         write_error(folder, error)
@@ -93,7 +102,7 @@ def main(folder: Path) -> int:
     return 0
 
 
-def _answer(
+def _run_request(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
     if not module.startswith("tondo."):  # earlier releases sent unqualified module names
@@ -106,22 +115,22 @@ def _answer(
     type = next((a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), "")
     for name, parameter in target.signature.parameters.items():
         if parameter.annotation is NewFile:
-            arguments[name] = str(file_place(folder, f"{operation}.{type or 'parquet'}"))
+            arguments[name] = str(entry_file_path(folder, f"{operation}.{type or 'parquet'}"))
     for name, parameter in target.parts.items():
         if is_body(parameter.annotation):
-            arguments[name] = checked(parameter.annotation, arguments[name])
-    if target.takes_long:
+            arguments[name] = validate_body(parameter.annotation, arguments[name])
+    if target.is_long_running:
         arguments["advance"] = _reporter(folder)
     return target.run(replace(open_platform(), project=STORED), identity, **arguments)
 
 
-def _reporter(folder: Path) -> Advance:
+def _reporter(folder: Path) -> ProgressCallback:
     """Returns a throttled callback that writes progress to ``folder``."""
-    latest = -_PAUSE_S
+    latest = -_PROGRESS_INTERVAL_S
 
     def advance(step: str, done: int, total: int) -> None:
         nonlocal latest
-        if monotonic() - latest >= _PAUSE_S:
+        if monotonic() - latest >= _PROGRESS_INTERVAL_S:
             write_progress(folder, step, done, total)
             latest = monotonic()
 

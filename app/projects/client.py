@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from tondo.app.client.arguments import project_paths
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
 
@@ -48,17 +48,17 @@ class PendingChange:
         return self._apply(position if planned_at is None else min(position, planned_at), reason)
 
 
-class ProjectMethods(Calls):
+class ProjectMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for planning and applying projects."""
 
     def plan(self, *paths: str | Path) -> ChangeSet:
         """Returns the changes that applying these project directories or files would make."""
-        body, warnings = self._wanted(paths)
+        body, warnings = self._build_apply_request(paths)
         return as_result(_with_warnings(self._do(operations.plan, wanted=body), warnings))
 
     def diff(self, *paths: str | Path) -> ProjectDiff:
         """Compares project directories or files with the applied resources, field by field."""
-        body, warnings = self._wanted(paths)
+        body, warnings = self._build_apply_request(paths)
         return as_result(_with_warnings(self._do(operations.diff, wanted=body), warnings))
 
     def apply(self, *paths: str | Path, reason: str = "") -> ChangeSet:
@@ -75,7 +75,7 @@ class ProjectMethods(Calls):
         """Plans changes from project directories or files. Call ``apply()`` on the result."""
         folders = " ".join(path.resolve().name for path in project_paths(paths))
         with self._audit_failure("Platform", "resources", "apply", folders):
-            body, warnings = self._wanted(paths)
+            body, warnings = self._build_apply_request(paths)
             planned = self._do(operations.plan, wanted=body)
 
         def apply(position: int, reason: str) -> ChangeSet:
@@ -105,7 +105,7 @@ class ProjectMethods(Calls):
         request = {"to": to, "reason": reason, "dryRun": dry_run}
         return as_result(self._do(operations.undo, kind=kind, name=name, request=request))
 
-    def _wanted(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
+    def _build_apply_request(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
         """Loads ``paths`` and returns the request body and any warnings about the files."""
         resources, whole, warnings = self._load(paths)
         return {"resources": self._encode(resources), "whole": whole}, warnings

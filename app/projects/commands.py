@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError, Usage, usage
 from tondo.app.terminal.output import (
     Output,
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     )
 
 _MARKS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
-_MEANS = {
+_ACTION_LABELS = {
     "create": "new",
     "meaning": "new meaning",
     "text": "new text, same meaning",
@@ -49,7 +49,7 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for con
 
 def plan(paths: Paths, output: OutputOption = Output.table) -> None:
     """Show what apply would change, and the consequences."""
-    planned = here().plan(*paths)
+    planned = current_client().plan(*paths)
     show_one(planned, output, lambda: plan_text(planned))
 
 
@@ -59,7 +59,7 @@ def diff(paths: Paths, output: OutputOption = Output.table) -> None:
     Exits with 0 if there is no difference, with 1 if there is one, and with 2 on an error.
     """
     with usage(TondoError):  # exit code 1 is reserved for differences
-        changes = here().diff(*paths)
+        changes = current_client().diff(*paths)
     show_one(changes, output, lambda: diff_text(changes["changes"], changes["warnings"]))
     if changes["changes"]:
         raise typer.Exit(1)
@@ -79,7 +79,7 @@ def apply(
     ] = None,
 ) -> None:
     """Apply the definitions and resources of projects."""
-    change = here().change(*paths)
+    change = current_client().change(*paths)
     if change.is_empty:
         lines = [f"! {warning}" for warning in change.planned["warnings"]]
         reason = "there are no changes" if lines else "everything is already applied"
@@ -109,7 +109,7 @@ def undo(
     The spec becomes a new generation, after the same checks as with apply.
     """
     kind, name = parse_address(address)
-    preview = here().undo(kind, name, to, dry_run=True)
+    preview = current_client().undo(kind, name, to, dry_run=True)
     generation = preview["generation"]
     if not preview["fields"]:
         message = f"{kind}/{name} already matches generation {generation}"
@@ -119,7 +119,7 @@ def undo(
     show(diff_text(preview["fields"], preview["warnings"]))
     if not yes:
         confirm(f"Restore generation {generation}?")
-    result = here().undo(kind, name, generation, reason)
+    result = current_client().undo(kind, name, generation, reason)
     show_one(result, output, lambda: f"{kind}/{name} restored to generation {generation}")
     note("Update the project's files too, or the next tondo apply will overwrite this change.")
 
@@ -130,10 +130,10 @@ def plan_text(planned: ChangeSet) -> str:
     for change in planned["changes"]:
         if change["action"] == "unchanged":
             continue
-        lines.append(f"{_heading(change)}{_prints(change)}")
+        lines.append(f"{_heading(change)}{_format_fingerprints(change)}")
         lines += [f"    {consequence}" for consequence in change["consequences"]]
     counts = planned["counts"]
-    totals = [f"{n} {_COUNTED[action]}" for action, n in counts.items() if n]
+    totals = [f"{n} {_COUNT_LABELS[action]}" for action, n in counts.items() if n]
     lines += [f"! {warning}" for warning in planned["warnings"]]
     return "\n".join([*lines, ", ".join(totals) or "nothing to apply"])
 
@@ -153,11 +153,11 @@ def diff_text(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
 
 
 def _heading(change: ResourceAction) -> str:
-    mark, label = _MARKS[change["action"]], _MEANS[change["action"]]
+    mark, label = _MARKS[change["action"]], _ACTION_LABELS[change["action"]]
     return f"{mark} {change['kind']}/{change['name']}  {label}"
 
 
-_COUNTED = {
+_COUNT_LABELS = {
     "create": "to create",
     "meaning": "with a new meaning",
     "text": "with new text",
@@ -166,7 +166,7 @@ _COUNTED = {
 }
 
 
-def _prints(change: ResourceChange) -> str:
+def _format_fingerprints(change: ResourceChange) -> str:
     return f"  {change['before']} -> {change['after']}" if change["action"] == "meaning" else ""
 
 

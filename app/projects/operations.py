@@ -11,7 +11,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler,
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.kinds import kind_of
-from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceDocument,
@@ -20,16 +20,16 @@ from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import without_names
+from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.projects.results import ProjectDiff, UndoResult
 from tondo.app.projects.service.applying import (
-    changing,
     check,
     diff_resources,
+    open_change,
+    open_undo,
     plan_resources,
-    undoing,
 )
-from tondo.app.projects.service.permissions import authorize_change, wanted_resources
+from tondo.app.projects.service.permissions import authorize_change, resolve_resources
 
 Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
@@ -78,7 +78,7 @@ class Undoing(BaseModel):
 @operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
 def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> UndoResult:
     """Restores an earlier spec of a resource as a new generation."""
-    with undoing(_as_caller(platform, who), kind_of(kind), name, request.to, "tondo undo") as (
+    with open_undo(_as_caller(platform, who), kind_of(kind), name, request.to, "tondo undo") as (
         generation,
         change,
     ):
@@ -86,32 +86,32 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
         fields = change.fields()
         is_preview = request.dry_run or change.is_empty
         result = change.planned if is_preview else change.apply(reason=request.reason)
-        return {**_for(who, result), "generation": generation, "fields": fields}
+        return {**_redact_warnings(who, result), "generation": generation, "fields": fields}
 
 
 @operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)
 def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     """Returns the changes that applying the resources would make, and their consequences."""
-    resources = _read(platform, who, wanted)
-    return _for(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
+    resources = _parse_resources(platform, who, wanted)
+    return _redact_warnings(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
 def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
     """Compares the given resources with the applied resources, field by field."""
-    resources = _read(platform, who, wanted)
-    return _for(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
+    resources = _parse_resources(platform, who, wanted)
+    return _redact_warnings(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
 def apply(platform: Platform, who: Identity, wanted: Application) -> ChangeSet:
     """Applies resources atomically."""
-    resources = _read(platform, who, wanted)
-    with changing(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
+    resources = _parse_resources(platform, who, wanted)
+    with open_change(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
         if change.is_empty:
-            return _for(who, change.planned)
-        return _for(who, change.apply(wanted.planned_at, wanted.reason))
+            return _redact_warnings(who, change.planned)
+        return _redact_warnings(who, change.apply(wanted.planned_at, wanted.reason))
 
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
@@ -122,18 +122,18 @@ def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
         replaced = catalog.replaced("FeatureView")
         visibility = Visibility(who, catalog.resources("Project"))
     return [
-        document_of(Stored(resource, 0, 0, 0, 0))
+        document_of(StoredResource(resource, 0, 0, 0, 0))
         for resource in (*replaced, *current)
         if visibility.includes(resource)
     ]
 
 
-def _read(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
+def _parse_resources(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
     """Parses and validates the requested resources, attaching any known local source paths.
 
     A plan reveals nothing about projects that the caller may not see.
     """
-    resources = wanted_resources(platform, who, wanted.resources)
+    resources = resolve_resources(platform, who, wanted.resources)
     _check_whole(wanted.whole, resources)
     check(platform, resources)
     return resources
@@ -153,8 +153,8 @@ def _check_whole(whole: Sequence[str], resources: Sequence[Resource]) -> None:
             )
 
 
-def _for(who: Identity, result: Changes) -> Changes:
+def _redact_warnings(who: Identity, result: Changes) -> Changes:
     """Strips name suggestions from warnings unless the caller can view all projects."""
     if who.may(Role.VIEWER, EVERYWHERE):
         return result
-    return {**result, "warnings": [without_names(warning) for warning in result["warnings"]]}
+    return {**result, "warnings": [strip_suggestions(warning) for warning in result["warnings"]]}

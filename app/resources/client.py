@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tondo.app.client.calls import Calls
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, has_notes
 from tondo.app.terminal.output import note
 from tondo.features.system.lazy import lazy_module
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 else:
     operations = lazy_module("tondo.app.resources.operations")
 
-_PAGE = 10_000
+_PAGE_SIZE = 10_000
 """The maximum number of rows that one request returns."""
 
 
-class ResourceMethods(Calls):
+class ResourceMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for applied resources."""
 
     def resources(self, kind: str) -> Listing[ResourceDocument]:
@@ -34,9 +34,9 @@ class ResourceMethods(Calls):
         rows: list[ResourceDocument] = []
         while True:
             last = str(rows[-1]["metadata"]["name"]) if rows else ""
-            page = self._do(operations.list_resources, kind=kind, after=last, limit=_PAGE)
+            page = self._do(operations.list_resources, kind=kind, after=last, limit=_PAGE_SIZE)
             rows += page
-            if len(page) < _PAGE:
+            if len(page) < _PAGE_SIZE:
                 return Listing(rows)
 
     def resource(self, kind: str, name: str) -> ResourceDetails:

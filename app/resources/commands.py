@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.catalog.kinds import KINDS, kind_of
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.projects.commands import Address, YesOption, parse_address
 from tondo.app.terminal.output import (
@@ -17,8 +17,8 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     as_yaml,
-    brief,
     confirm,
+    format_short_time,
     say,
     show_list,
     show_one,
@@ -44,9 +44,9 @@ def get(
     with usage():
         canonical_kind = kind_of(kind)
     documents = (
-        here().resources(canonical_kind)
+        current_client().resources(canonical_kind)
         if name is None
-        else [_document(here().resource(canonical_kind, name))]
+        else [_document(current_client().resource(canonical_kind, name))]
     )
     if name is not None and output is not Output.table:
         show_one(documents[0], output, str)
@@ -58,7 +58,7 @@ def get(
         "GENERATION": lambda d: d["metadata"]["generation"],
         "FINGERPRINT": lambda d: d["metadata"]["fingerprint"],
         "PHASE": lambda d: d["status"]["phase"] or "-",
-        **_ALSO.get(canonical_kind, {}),
+        **_EXTRA_COLUMNS.get(canonical_kind, {}),
     }
     show_list(
         documents,
@@ -68,9 +68,9 @@ def get(
     )
 
 
-_ALSO: Mapping[str, Columns[Any]] = {
+_EXTRA_COLUMNS: Mapping[str, Columns[Any]] = {
     "Schedule": {
-        "NEXT": lambda d: brief(d["status"].get("next")),
+        "NEXT": lambda d: format_short_time(d["status"].get("next")),
         "LAST RUN": lambda d: d["status"].get("lastResult"),
     }
 }
@@ -79,8 +79,8 @@ _ALSO: Mapping[str, Columns[Any]] = {
 def describe(address: Address, output: OutputOption = Output.table) -> None:
     """Show a resource with its status and history."""
     kind, name = parse_address(address)
-    resource = here().resource(kind, name)
-    show_one(resource, output, lambda: _described(resource))
+    resource = current_client().resource(kind, name)
+    show_one(resource, output, lambda: _format_description(resource))
 
 
 def delete(
@@ -89,10 +89,10 @@ def delete(
 ) -> None:
     """Remove a resource from the catalog."""
     kind, name = parse_address(address)
-    here().resource(kind, name)
+    current_client().resource(kind, name)
     if not yes:
         confirm(f"Delete {kind}/{name}?")
-    here().delete(kind, name)
+    current_client().delete(kind, name)
     say(f"{kind}/{name} is deleted")
 
 
@@ -108,9 +108,9 @@ def wait(
     from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
 
     kind, name = parse_address(address)
-    fetch = partial(here().resource, kind, name)
+    fetch = partial(current_client().resource, kind, name)
     if condition.lower() == DELETED:
-        rows = here().status if kind == "Deployment" else list
+        rows = current_client().status if kind == "Deployment" else list
         wait_until_deleted(fetch, rows, timeout)
     else:
         wait_for(fetch, condition, timeout)
@@ -120,7 +120,7 @@ def wait(
 def why(address: Address, output: OutputOption = Output.table) -> None:
     """Explain the state of a resource."""
     kind, name = parse_address(address)
-    resource = here().resource(kind, name)
+    resource = current_client().resource(kind, name)
     latest = resource["events"][-10:]
     data: ResourceExplanation = {
         "kind": kind,
@@ -142,17 +142,20 @@ def _document(resource: ResourceDetails) -> ResourceDocument:
     }
 
 
-def _described(resource: ResourceDetails) -> str:
+def _format_description(resource: ResourceDetails) -> str:
     return f"{as_yaml(_document(resource))}\n{_history_text(resource['events'])}"
 
 
 def _why_text(data: ResourceExplanation) -> str:
     status = data["status"]
-    lines = [f"{data['kind']}/{data['name']}: {status['phase'] or _without_status(data['kind'])}"]
+    lines = [
+        f"{data['kind']}/{data['name']}: {status['phase'] or _missing_status_text(data['kind'])}"
+    ]
     for condition in status["conditions"]:
         state = "true" if condition["status"] else "false"
         lines.append(
-            f"  {condition['type']} is {state} since {brief(condition['lastTransitionTime'])}"
+            f"  {condition['type']} is {state} since "
+            f"{format_short_time(condition['lastTransitionTime'])}"
         )
         lines += [f"    {condition['message']}"] if condition["message"] else []
         if condition["operatorMessage"]:
@@ -161,7 +164,7 @@ def _why_text(data: ResourceExplanation) -> str:
     return "\n".join([*lines, _history_text(data["events"])])
 
 
-def _without_status(kind: str) -> str:
+def _missing_status_text(kind: str) -> str:
     if kind in ("Deployment", "Monitor", "Rule", "Schedule"):
         return "no status yet, because only a running platform reconciles it. Run: tondo up"
     return "applied"
@@ -172,7 +175,7 @@ def _history_text(events: Sequence[ResourceEvent]) -> str:
 
     lines = ["history:"]
     for event in events:
-        lines.append(f"  {brief(event['at'])}  {event['action']}  {_details(event)}")
+        lines.append(f"  {format_short_time(event['at'])}  {event['action']}  {_details(event)}")
         lines += [f"      {line}" for line in difference_lines(event.get("fields", ()))]
     return "\n".join(lines)
 

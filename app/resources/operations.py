@@ -15,7 +15,7 @@ from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.history import history_of
 from tondo.app.catalog.kinds import kind_of
-from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.results import (
     ResourceDocument,
     ResourceEvent,
@@ -27,15 +27,15 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import refuse_without, visible
-from tondo.app.operations.project_lookup import families_in, home_of
+from tondo.app.operations.permissions import filter_visible, require_role
+from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.operations.project_quotas import limited_projects
 from tondo.app.operations.reach import role_for
 from tondo.app.resources.results import DeletedResource, ResourceDetails
 from tondo.app.runs.service.runs import current_state
 from tondo.app.runs.service.training_quota import with_usage
 
-_WHO = "the control API"
+_LOCK_HOLDER = "the control API"
 
 
 @operation("GET", "/resources/{kind}", Role.VIEWER, Scope.CHOSEN)
@@ -48,16 +48,16 @@ def list_resources(
     limit: Annotated[int, Field(ge=1, le=10_000)] = 1_000,
 ) -> list[ResourceDocument]:
     """Lists the resources of a kind that are visible to the caller, sorted by name."""
-    families = families_in(platform)
+    families = projects_by_family(platform)
     with platform.catalog() as catalog:
         stored = catalog.list(kind_of(kind))
     page = []
     for entry in stored:
-        owner = home_of(entry.resource, families)
+        owner = resource_project(entry.resource, families)
         projects = limited_projects(who, entry.resource) or {owner}
         is_visible = any(project in ("", name) and who.may(Role.VIEWER, name) for name in projects)
         if entry.resource.name > after and is_visible:
-            page.append(_shown(platform, who, entry))
+            page.append(_document_for_caller(platform, who, entry))
             if len(page) == limit:
                 break
     return page
@@ -69,14 +69,16 @@ def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDet
     with platform.catalog() as catalog:
         stored = catalog.get(kind_of(kind), name)
         events = history_of(catalog, stored.resource.kind, name)
-    return {**_shown(platform, who, stored), "events": own_events(who, events)}
+    return {**_document_for_caller(platform, who, stored), "events": visible_events(who, events)}
 
 
-def _shown(platform: Platform, who: Identity, stored: Stored) -> ResourceDocument:
+def _document_for_caller(
+    platform: Platform, who: Identity, stored: StoredResource
+) -> ResourceDocument:
     """Builds a resource's document for a caller. Quota usage covers only visible projects."""
     if stored.resource.kind == "Quota":
         quota = with_usage(platform, stored)
-        used = visible(quota.status.detail["used"], who, lambda row: row["project"])
+        used = filter_visible(quota.status.detail["used"], who, lambda row: row["project"])
         status = replace(quota.status, detail={**quota.status.detail, "used": used})
         return document_of(replace(quota, status=status))
     document = document_of(current_state(platform, stored))
@@ -91,10 +93,12 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedRe
     """Deletes a resource, unless other resources depend on it."""
     with platform.catalog() as catalog:
         resource = catalog.get(kind_of(kind), name).resource
-    refuse_without(who, role_for(resource.kind), home_of(resource, families_in(platform)))
+    require_role(
+        who, role_for(resource.kind), resource_project(resource, projects_by_family(platform))
+    )
     _refuse_hidden_dependents(platform, who, resource)
     warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
-    with control(platform, _WHO) as commands:
+    with control(platform, _LOCK_HOLDER) as commands:
         arguments = {"kind": resource.kind, "name": name, "actor": whoami()}
         commands.ask("delete", arguments)
     return {"deleted": resource.address, "warnings": warnings}
@@ -123,7 +127,7 @@ def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resou
         )
 
 
-def own_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
+def visible_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
     """Returns the events after the last event from a project that is hidden from the caller."""
     latest: list[ResourceEvent] = []
     for event in events:

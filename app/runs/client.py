@@ -9,14 +9,14 @@ from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.client.arguments import Length, as_texts, length_text
-from tondo.app.client.calls import Calls
+from tondo.app.client.arguments import Length, length_text, stringify_values
+from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import project_here
 from tondo.app.terminal.progress import progress
 from tondo.features.system.lazy import lazy_module
-from tondo.features.system.progress import Advance, no_progress
+from tondo.features.system.progress import ProgressCallback, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import ResourceDocument
@@ -29,7 +29,7 @@ _log = logging.getLogger("tondo.training")
 _POLL_S = 0.5
 
 
-class RunMethods(Calls):
+class RunMethods(OperationClient):
     """The methods of ``Store`` and ``Remote`` for training runs."""
 
     def train(
@@ -55,8 +55,13 @@ class RunMethods(Calls):
             sample: Train on a sample, such as ``1%``, without registering a version.
             settings: Training parameters, such as ``max_depth=4``.
         """
-        request = {"promote": promote, "why": why, "sample": sample, "settings": as_texts(settings)}
-        return self._trained(model, request, project, local)
+        request = {
+            "promote": promote,
+            "why": why,
+            "sample": sample,
+            "settings": stringify_values(settings),
+        }
+        return self._train_and_wait(model, request, project, local)
 
     def tune(
         self,
@@ -90,8 +95,13 @@ class RunMethods(Calls):
         """
         search = {"trials": trials, "method": method, "asha": asha, "resume": resume}
         search |= {"maxTime": length_text(max_time), "maxCost": max_cost}
-        request = {"promote": promote, "why": why, "settings": as_texts(ranges), "search": search}
-        return self._trained(model, request, project, local)
+        request = {
+            "promote": promote,
+            "why": why,
+            "settings": stringify_values(ranges),
+            "search": search,
+        }
+        return self._train_and_wait(model, request, project, local)
 
     def start_training(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
@@ -111,7 +121,7 @@ class RunMethods(Calls):
         return self._do(operations.train, request=body)["run"]
 
     @abstractmethod
-    def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
+    def await_training(self, run: str, advance: ProgressCallback = no_progress) -> FinishedRun:
         """Waits for a run to finish and returns it. Raises the run's error on failure."""
 
     @abstractmethod
@@ -127,7 +137,7 @@ class RunMethods(Calls):
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None = None,
-        advance: Advance = no_progress,
+        advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
         """Trains in this process, given the other fields of the route ``POST /runs``."""
         what = "the data is remote, so the model cannot be trained in this process"
@@ -166,7 +176,7 @@ class RunMethods(Calls):
         """Whether a file on the platform's machine is outside the caller's current folder."""
         return origin.exists() and not origin.resolve().is_relative_to(Path.cwd().resolve())
 
-    def _trained(
+    def _train_and_wait(
         self,
         model: str,
         request: Mapping[str, Any],
@@ -186,7 +196,7 @@ class RunMethods(Calls):
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None,
-        advance: Advance,
+        advance: ProgressCallback,
         *,
         is_local: bool,
         on_interrupt: Callable[[str], object],
@@ -222,7 +232,7 @@ class RunMethods(Calls):
         """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""
         return as_result(self._do(operations.show_run, run=name))
 
-    def follow_run(self, name: str, advance: Advance = no_progress) -> RunDetails:
+    def follow_run(self, name: str, advance: ProgressCallback = no_progress) -> RunDetails:
         """Reports the progress of a run until it ends; returns the run."""
         from tondo.app.catalog.run_status import OPEN
 

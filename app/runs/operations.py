@@ -14,17 +14,21 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Scope, operation, sent_file
-from tondo.app.operations.permissions import of_caller, refuse_without, seen
-from tondo.app.operations.project_lookup import families_in, home_of
+from tondo.app.operations.declaring import Scope, file_field, operation
+from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
+from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
-from tondo.app.runs.service.model_files import latest_sent, project_of, sent_to
-from tondo.app.runs.service.request import RunRequest, keep_request, new_run_id
+from tondo.app.runs.service.model_files import (
+    latest_uploaded_project,
+    project_of,
+    project_upload_dir,
+)
+from tondo.app.runs.service.request import RunRequest, new_run_id, save_run_request
 from tondo.app.runs.service.request import Search as SearchPlan
 from tondo.app.runs.service.run_ids import allocate_run_id
-from tondo.app.runs.service.sent_code import project_in, refuse_code
-from tondo.app.runs.service.training_quota import refuse_over_quota
+from tondo.app.runs.service.sent_code import authorize_code_upload, unpack_project
+from tondo.app.runs.service.training_quota import check_training_quota
 from tondo.app.times import read_duration
 from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space
@@ -54,7 +58,7 @@ class Training(BaseModel):
     settings: dict[str, str | int | float | bool] = {}
     promote: bool = False
     why: str = ""
-    code: str = sent_file(
+    code: str = file_field(
         "", description="The ID of an uploaded .tar.gz of the model's project, if any."
     )
     first: Annotated[str, Field(alias="from", description="The first step to rerun.")] = ""
@@ -106,11 +110,11 @@ def list_runs(
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
 ) -> list[ListedRun]:
     """Lists training runs, newest first."""
-    families = families_in(platform)
+    families = projects_by_family(platform)
 
     def is_listed(run: Resource) -> bool:
         is_of_family = family in ("", run.spec["model"])
-        return is_of_family and who.may(Role.VIEWER, home_of(run, families))
+        return is_of_family and who.may(Role.VIEWER, resource_project(run, families))
 
     return runs.runs(platform, is_listed, limit)
 
@@ -126,19 +130,19 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     """Starts a training run, using uploaded code or the code on the platform's machine."""
     if not who.name and request.code and Path(request.code).is_dir():
         # A local user names a project folder, whose model need not be applied.
-        run = request_of(platform, request, request.family)
+        run = build_run_request(platform, request, request.family)
         run = replace(run, project=Path(request.code))
     else:
         name = _authorized_family(platform, who, request)
         run_id = allocate_run_id(platform, who, name, request.run)
-        run = request_of(platform, request.model_copy(update={"run": run_id}), name)
+        run = build_run_request(platform, request.model_copy(update={"run": run_id}), name)
     try:
         if run.project is None:
-            run = replace(run, project=_project_of(platform, who, run, request.code))
+            run = replace(run, project=_resolve_project(platform, who, run, request.code))
         run = replace(run, by=who.name or run.by)
         if request.in_job:
-            refuse_over_quota(platform, run.family, run.run_id)
-            keep_request(platform.home.training / run.run_id, run)
+            check_training_quota(platform, run.family, run.run_id)
+            save_run_request(platform.home.training / run.run_id, run)
         else:
             training.start(platform, run)
     except TondoError:
@@ -150,32 +154,32 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
 
 def _authorized_family(platform: Platform, who: Identity, request: Training) -> str:
     """The stored name of the family to train. Raises NotFound or Forbidden."""
-    name = of_caller(platform, who).called("ModelFamily", request.family)
-    seen(who, platform, {"family": name})
+    name = scope_to_caller(platform, who).called("ModelFamily", request.family)
+    require_visible(who, platform, {"family": name})
     with platform.catalog() as catalog:
         project = catalog.get("ModelFamily", name).resource.project
-    refuse_without(who, Role.OWNER if request.promote else Role.DEVELOPER, project)
+    require_role(who, Role.OWNER if request.promote else Role.DEVELOPER, project)
     return name
 
 
-def request_of(
+def build_run_request(
     platform: Platform, request: Training, family: str, project: Path | None = None
 ) -> RunRequest:
     """Builds a run request and assigns its ID. A resumed search reuses its ID."""
     run = request.for_family(family, project)
     if request.search is not None and request.search.resume:
         with usage():
-            return training.resumed_search(platform, run)
+            return training.resume_search(platform, run)
     if request.run and (platform.home.training / request.run).exists():
         raise Conflict(f"run {request.run} already exists", "Choose another id.")
     return replace(run, run_id=request.run or new_run_id(family))
 
 
-def _project_of(platform: Platform, who: Identity, run: RunRequest, archive: str) -> Path:
+def _resolve_project(platform: Platform, who: Identity, run: RunRequest, archive: str) -> Path:
     """Returns the model's project folder, unpacking the upload ``archive`` if there is one."""
     with platform.catalog() as catalog:
         family = catalog.get("ModelFamily", run.family).resource
-    latest = latest_sent(platform, family.name)
+    latest = latest_uploaded_project(platform, family.name)
     if archive:
         alternative = ""
         if family.origin or latest:
@@ -183,15 +187,15 @@ def _project_of(platform: Platform, who: Identity, run: RunRequest, archive: str
                 "To train with the code that the platform already has, run this outside the "
                 f"project's folder: tondo train {family.name}"
             )
-        folder = sent_to(platform.home, run.run_id)
-        return project_in(platform.settings, who, archive, folder, family.project, alternative)
+        folder = project_upload_dir(platform.home, run.run_id)
+        return unpack_project(platform.settings, who, archive, folder, family.project, alternative)
     if family.origin:
         return project_of(Path(family.origin))
     if latest is not None:
         return latest
     what = f"the code of {family.name} is not on the platform's machine"
     try:
-        refuse_code(platform.settings, who, family.project)
+        authorize_code_upload(platform.settings, who, family.project)
     except Forbidden as refusal:
         raise NotFound(f"{what}, and you lack permission to send it", refusal.hint) from None
     raise NotFound(what, "Run tondo train in the project's folder to upload the code.")

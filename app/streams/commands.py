@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, counted, show_one
+from tondo.app.client.session import current_client
+from tondo.app.terminal.output import Output, OutputOption, format_count, show_one
 
 SourceArgument = Annotated[str, typer.Argument(help="A source that reads a Kafka topic.")]
 
@@ -21,8 +21,8 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
 
     Safe to rerun: each message is ingested at most once.
     """
-    result = here().replay(source)
-    lines = [f"replayed {counted(result['replayed'], 'dead letter')}; {result['left']:,} left"]
+    result = current_client().replay(source)
+    lines = [f"replayed {format_count(result['replayed'], 'dead letter')}; {result['left']:,} left"]
     lines += [f"  {each['messages']:,}: {each['reason']}" for each in result["reasons"]]
     if others := result["left"] - sum(each["messages"] for each in result["reasons"]):
         lines.append(f"  {others:,}: other reasons")
@@ -48,5 +48,5 @@ def resume(
     Without --from, moves pending invalid messages to the dead-letter table and acknowledges alerts,
     such as for messages lost to retention.
     """
-    result = here().resume(source, start)
+    result = current_client().resume(source, start)
     show_one(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

@@ -7,11 +7,11 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.app.streams.results import ReplayedTopic, ResumedTopic
 from tondo.app.streams.service import topics
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 @operation("POST", "/sources/{source}/replay", Role.DEVELOPER, noted="Source")
-def replay_topic(platform: Platform, source: str, advance: Advance) -> ReplayedTopic:
+def replay_topic(platform: Platform, source: str, advance: ProgressCallback) -> ReplayedTopic:
     """Reprocesses a topic's dead letters, and ingests any that are now valid."""
     advance("replay", 0, 1)
     return topics.replay(platform, source)

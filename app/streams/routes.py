@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.errors import NotFound
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import visible
+from tondo.app.operations.permissions import filter_visible
 from tondo.app.streams.results import ListedStream, StreamDetails
 from tondo.app.streams.service.overview import dead_letters, streams
 from tondo.features.definitions.sources import Source
@@ -15,13 +15,13 @@ routes = Routes("Observations")
 
 
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN)
-def list_streams(platform: Installed, who: Caller) -> list[ListedStream]:
+def list_streams(platform: PlatformDep, who: Caller) -> list[ListedStream]:
     """Lists the streams with their lag, backlog and dead-letter counts."""
-    return visible(streams(platform), who, lambda row: row["project"])
+    return filter_visible(streams(platform), who, lambda row: row["project"])
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER)
-def stream(platform: Installed, source: str) -> StreamDetails:
+def stream(platform: PlatformDep, source: str) -> StreamDetails:
     """Returns the status of a source's stream, with the reasons for its dead letters."""
     with platform.catalog() as catalog:
         definition = catalog.get("Source", source).resource.definition

@@ -13,7 +13,7 @@ import typer
 
 from tondo.features.values.number_text import score_text
 
-_MOST_DRAWN = 1_000
+_MAX_RICH_ROWS = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""
 _CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 Row = TypeVar("Row")
@@ -51,12 +51,12 @@ def show_one(data: Any, output: Output, text: Callable[[], str]) -> None:
 
 def say(text: str) -> None:
     """Prints a line for people on standard output."""
-    typer.echo(visible(text))
+    typer.echo(escape_controls(text))
 
 
 def note(text: str) -> None:
     """Prints a line for people on standard error, which scripts do not parse."""
-    typer.echo(visible(text), err=True)
+    typer.echo(escape_controls(text), err=True)
 
 
 def confirm(question: str) -> None:
@@ -67,25 +67,25 @@ def confirm(question: str) -> None:
 
 def is_confirmed(question: str) -> bool:
     """Prompts on standard error and returns whether the user answered yes."""
-    typer.echo(visible(f"{question} [y/N]: "), err=True, nl=False)
+    typer.echo(escape_controls(f"{question} [y/N]: "), err=True, nl=False)
     return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
-def visible(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Escapes terminal control characters and bidirectional overrides in a string."""
     return _CONTROLS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-def all_visible(data: Any) -> Any:
+def escape_nested(data: Any) -> Any:
     """Escapes control characters in every string value in nested data."""
     if isinstance(data, Mapping):
-        return {name: all_visible(value) for name, value in data.items()}
+        return {name: escape_nested(value) for name, value in data.items()}
     if isinstance(data, list):
-        return [all_visible(value) for value in data]
-    return visible(data) if isinstance(data, str) else data
+        return [escape_nested(value) for value in data]
+    return escape_controls(data) if isinstance(data, str) else data
 
 
-def counted(number: int, noun: str) -> str:
+def format_count(number: int, noun: str) -> str:
     """A count with its noun: ``1 row``, ``2 rows``."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
@@ -109,7 +109,7 @@ def plain(data: Any) -> Any:
     return orjson.loads(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
-def brief(moment: str | None) -> str:
+def format_short_time(moment: str | None) -> str:
     """An RFC 3339 time in UTC as tables show it, to the second."""
     return f"{moment[:19].replace('T', ' ')}Z" if moment else "-"
 
@@ -119,15 +119,15 @@ def _show_data(data: Any, output: Output) -> None:
 
 
 def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
-    cells = [[visible(cell(read(row))) for read in columns.values()] for row in rows]
-    if sys.stdout.isatty() and len(cells) <= _MOST_DRAWN:
+    cells = [[escape_controls(cell(read(row))) for read in columns.values()] for row in rows]
+    if sys.stdout.isatty() and len(cells) <= _MAX_RICH_ROWS:
         _show_rich(list(columns), cells)
         return
-    for line in aligned([list(columns), *cells]):
+    for line in align_columns([list(columns), *cells]):
         say(line)
 
 
-def aligned(cells: Sequence[Sequence[str]]) -> list[str]:
+def align_columns(cells: Sequence[Sequence[str]]) -> list[str]:
     """Formats rows as lines with aligned columns, two spaces apart."""
     widths = [max(len(row[i]) for row in cells) for i in range(len(cells[0]))]
     return [

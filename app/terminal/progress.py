@@ -7,22 +7,22 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from tondo.app.terminal.output import visible
-from tondo.features.system.progress import Advance, no_progress
+from tondo.app.terminal.output import escape_controls
+from tondo.features.system.progress import ProgressCallback, no_progress
 
-_QUIET_S, _QUIET_SHARE = 10.0, 0.05
+_MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION = 10.0, 0.05
 """The minimum interval between log lines, in seconds and as a fraction of the step's run time."""
 
 
 @contextmanager
-def progress(title: str, *, in_logs: bool = False) -> Iterator[Advance]:
+def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]:
     """Yields a progress callback that draws a bar if standard error is a terminal.
 
     Otherwise it prints nothing or, with ``in_logs``, a line for each step and a few during long
     ones.
     """
     if not sys.stderr.isatty():
-        yield Lines(title) if in_logs else no_progress
+        yield ProgressLogger(title) if in_logs else no_progress
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
@@ -32,11 +32,11 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[Advance]:
     with Progress(
         *columns, TimeElapsedColumn(), console=Console(stderr=True), transient=True
     ) as bar:
-        task, pace = bar.add_task(title, total=None, left=""), Pace()
+        task, pace = bar.add_task(title, total=None, left=""), EtaEstimator()
 
         def advance(what: str, done: int, total: int) -> None:
             left = pace(what, done, total)
-            description = visible(f"{title}: {what}")
+            description = escape_controls(f"{title}: {what}")
             bar.update(
                 task, description=description, completed=done, total=total or None, left=left
             )
@@ -44,7 +44,7 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[Advance]:
         yield advance
 
 
-class Pace:
+class EtaEstimator:
     """Estimates the time remaining in a step from its speed so far.
 
     Speed is measured from the step's first progress report, because workers take a while to start.
@@ -68,14 +68,14 @@ class Pace:
         if not 0 < self._first < done < total:
             return count_text
         remaining_s = (self._clock() - self._since) / (done - self._first) * (total - done)
-        return f"{count_text}, {_in_words(remaining_s)} left"
+        return f"{count_text}, {_format_seconds(remaining_s)} left"
 
 
-class Lines:
+class ProgressLogger:
     """Prints progress for a log, without control characters; ``clock`` returns seconds."""
 
     def __init__(self, title: str, clock: Callable[[], float] = time.monotonic) -> None:
-        self._title, self._clock, self._pace = title, clock, Pace(clock)
+        self._title, self._clock, self._pace = title, clock, EtaEstimator(clock)
         self._step, self._started_at, self._printed_at = "", 0.0, 0.0
         self._last_update = ("", 0, 0)
 
@@ -85,21 +85,21 @@ class Lines:
         update = (what, done, total)
         if step != self._step:
             self._step, self._started_at = step, now
-        elif update == self._last_update or now < self._printed_at + self._quiet(now):
+        elif update == self._last_update or now < self._printed_at + self._log_interval(now):
             return
         self._printed_at, self._last_update = now, update
-        text = visible(f"{self._title}: {what}{f' ({left})' if left else ''}")
+        text = escape_controls(f"{self._title}: {what}{f' ({left})' if left else ''}")
         print(text, file=sys.stderr, flush=True)
 
-    def _quiet(self, now: float) -> float:
-        return max(_QUIET_S, _QUIET_SHARE * (now - self._started_at))
+    def _log_interval(self, now: float) -> float:
+        return max(_MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION * (now - self._started_at))
 
 
 def _step_of(what: str) -> str:
     return what.partition(":")[0]
 
 
-def _in_words(seconds: float) -> str:
+def _format_seconds(seconds: float) -> str:
     if seconds < 90:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"

@@ -13,7 +13,7 @@ import typer
 Command = Callable[..., None]
 
 
-def takes(argument: str, options: Mapping[str, Any]) -> Callable[[Command], Command]:
+def with_options(argument: str, options: Mapping[str, Any]) -> Callable[[Command], Command]:
     """Returns a decorator that adds options to a command and collects them in ``argument``."""
 
     def decorate(command: Command) -> Command:
@@ -38,21 +38,23 @@ def takes(argument: str, options: Mapping[str, Any]) -> Callable[[Command], Comm
     return decorate
 
 
-def _written(help: str, metavar: str) -> Any:
+def _file_format_option(help: str, metavar: str) -> Any:
     panel = "File format"
     return Annotated[str | None, typer.Option(help=help, metavar=metavar, rich_help_panel=panel)]
 
 
-reads_files = takes(
+reads_files = with_options(
     "written",
     {
-        "times": _written(
+        "times": _file_format_option(
             "The time zone of naive timestamps, or the unit of numeric ones: s, ms, us.", "ZONE"
         ),
-        "dates": _written("How to read 01/02/25: day-first, month-first or year-first.", "ORDER"),
-        "decimal": _written("The decimal separator: . or ,", "CHAR"),
-        "encoding": _written("The encoding of a text file, such as cp1252.", "NAME"),
-        "sheet": _written("The workbook sheet to read.", "NAME"),
+        "dates": _file_format_option(
+            "How to read 01/02/25: day-first, month-first or year-first.", "ORDER"
+        ),
+        "decimal": _file_format_option("The decimal separator: . or ,", "CHAR"),
+        "encoding": _file_format_option("The encoding of a text file, such as cp1252.", "NAME"),
+        "sheet": _file_format_option("The workbook sheet to read.", "NAME"),
     },
 )
 """Adds the options for the format of files."""

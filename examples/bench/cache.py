@@ -11,9 +11,9 @@ from typing import Any
 
 import numpy as np
 
-from tondo.app.capacity.service.caches import kept
+from tondo.app.capacity.service.caches import hit_probability
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
@@ -22,7 +22,7 @@ from tondo.features.durations import SECOND
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Found, OnlineReads, Version
+from tondo.features.online.store import EntityCells, OnlineReads, Version
 from tondo.features.online.tiers import CachedReads, MemoryTier, shared_life
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
@@ -33,7 +33,7 @@ REQUESTS = {100: 150_000, 500: 150_000, 2_000: 600_000, 10_000: 150_000}
 """The number of requests to send at each rate (per second). More requests reduce noise."""
 L1_US, SHARED_US = 60 * SECOND, 300 * SECOND
 _START = 1_000_000 * SECOND
-_MOMENT_US = SECOND // 5
+_TICK_US = SECOND // 5
 _ENTITY = Entity("entity", key="entity", type=int)
 _SOURCE = Source("seen", table="lake.seen", event_time="at", schema={"entity": int, "at": "time"})
 
@@ -47,7 +47,7 @@ class CountingStore(MemoryStore):
         super().__init__()
         self.reads = 0
 
-    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
         """Reads from memory."""
         self.reads += len(entities)
         return super().read(entities, at)
@@ -65,13 +65,17 @@ class ReadPath:
         self.keys = [key_bytes([entity]) or b"" for entity in range(ENTITIES)]
         self.store.write_tail(version, ((key, cell) for key in self.keys))
         self.store.publish(version)
-        actor, shared = self._cached(self.store, "cache actor"), MemoryTier(self.clock)
+        actor, shared = self._add_cache(self.store, "cache actor"), MemoryTier(self.clock)
         self.replicas = [
-            FeatureReader(plan, self._cached(actor, "L2", shared), cache_us=L1_US, clock=self.clock)
+            FeatureReader(
+                plan, self._add_cache(actor, "L2", shared), cache_us=L1_US, clock=self.clock
+            )
             for _ in range(2)
         ]
 
-    def _cached(self, below: OnlineReads, name: str, tier: MemoryTier | None = None) -> CachedReads:
+    def _add_cache(
+        self, below: OnlineReads, name: str, tier: MemoryTier | None = None
+    ) -> CachedReads:
         tier = tier or MemoryTier(self.clock)
         return CachedReads(below, tier, self.clock, name=name, life_us=SHARED_US)
 
@@ -83,13 +87,13 @@ class ReadPath:
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Measures the hit rate at each request rate, with ``size`` requests per rate."""
-    shares, hits, expected, oldest = _shares(), dict[int, float](), dict[int, float](), 0
+    shares, hits, expected, oldest = _zipf_weights(), dict[int, float](), dict[int, float](), 0
     requests = {
-        rate: checked_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
+        rate: resolve_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
     }
     for rate in REQUESTS:
         hits[rate], age = _hit_rate(shares, rate, requests[rate])
-        expected[rate] = float((shares * kept(shares * rate, SHARED_US / SECOND)).sum())
+        expected[rate] = float((shares * hit_probability(shares * rate, SHARED_US / SECOND)).sum())
         oldest = max(oldest, age)
     return report(
         "cache",
@@ -108,7 +112,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _shares() -> Array:
+def _zipf_weights() -> Array:
     """Returns each entity's fraction of the requests under Zipf's law."""
     weights = np.arange(1, ENTITIES + 1) ** -EXPONENT
     shares: Array = weights / weights.sum()
@@ -118,7 +122,7 @@ def _shares() -> Array:
 def _hit_rate(shares: Array, rate: int, requests: int) -> tuple[float, int]:
     """Returns the cache hit rate and the age of the oldest value served (µs)."""
     random, path = np.random.default_rng([SEED, rate]), ReadPath()
-    _fill(path, random, shares, rate)
+    _warm_caches(path, random, shares, rate)
     path.store.reads = 0
     entities = random.choice(ENTITIES, requests, p=shares).tolist()
     moments = _START + (random.exponential(SECOND / rate, requests).cumsum()).astype(np.int64)
@@ -129,12 +133,12 @@ def _hit_rate(shares: Array, rate: int, requests: int) -> tuple[float, int]:
     return 1 - path.store.reads / requests, oldest
 
 
-def _fill(path: ReadPath, random: np.random.Generator, shares: Array, rate: int) -> None:
+def _warm_caches(path: ReadPath, random: np.random.Generator, shares: Array, rate: int) -> None:
     """Warms the caches to their steady state, with a random age for each entry."""
     ttls = np.array([shared_life(SHARED_US, key) for key in path.keys])
-    is_cached = random.random(ENTITIES) < kept(shares * rate, ttls / SECOND)
-    ages = (random.random(ENTITIES) * ttls / _MOMENT_US).astype(np.int64) * _MOMENT_US
+    is_cached = random.random(ENTITIES) < hit_probability(shares * rate, ttls / SECOND)
+    ages = (random.random(ENTITIES) * ttls / _TICK_US).astype(np.int64) * _TICK_US
     for age in np.unique(ages)[::-1].tolist():
         path.clock.set(_START - age)
         rows = [{"entity": entity} for entity in np.flatnonzero((ages == age) & is_cached).tolist()]
-        path.replicas[age // _MOMENT_US % 2].read(rows, [path.clock.now()] * len(rows))
+        path.replicas[age // _TICK_US % 2].read(rows, [path.clock.now()] * len(rows))

@@ -31,12 +31,12 @@ def bench(
     ] = False,
 ) -> None:
     """Run benchmarks against their baselines and print the ratios."""
-    results = [_profiled(name)] if profile else [*_measured(name, size)]
+    results = [_profile(name)] if profile else [*_run_benchmarks(name, size)]
     if json is not None:
         json.write_text(as_json(results[0] if name else results) + "\n")
 
 
-def _profiled(name: str | None) -> dict[str, Any]:
+def _profile(name: str | None) -> dict[str, Any]:
     if name != "serving":
         raise BadInput("only serving supports --profile", "Run: tondo bench serving --profile")
     from tondo.examples.bench.serving import run_profile
@@ -46,7 +46,7 @@ def _profiled(name: str | None) -> dict[str, Any]:
     return result
 
 
-def _measured(name: str | None, size: int | None) -> Iterator[dict[str, Any]]:
+def _run_benchmarks(name: str | None, size: int | None) -> Iterator[dict[str, Any]]:
     from tondo.examples.bench.registry import BASELINES, baseline, run_bench
 
     for benchmark in [name] if name else BASELINES:

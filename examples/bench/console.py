@@ -23,19 +23,19 @@ import numpy as np
 import psutil
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.examples.bench.cpu import cost, cpu_s, serving_processes
 from tondo.examples.bench.deployed import deployed_target
 from tondo.examples.bench.load import OpenLoop, build_client, open_loop
 from tondo.examples.bench.processes import HOST
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean
 from tondo.training.gallery import Metric, ModelVersion
 
-MODELS, OF_VIEW, _MODELS_OF_VIEW = 5_000, 20, 5
-_TIMES, _LEAST = 20, 2
+MODELS, FEATURES_PER_VIEW, _MODELS_PER_VIEW = 5_000, 20, 5
+_REPEATS, _MIN_REPEATS = 20, 2
 """How often each page is opened; less often with fewer models."""
 _HOME = "/api/console"
 _PAGES = {
@@ -54,14 +54,14 @@ _PAGES = {
 }
 _PAINT = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
 _LOAD = OpenLoop(rate=100.0, requests=1_500)
-_TURNS, _VIEWERS, _EVERY_S = 3, 5, 5.0
+_ROUNDS, _VIEWERS, _REFRESH_S = 3, 5, 5.0
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Measures every page with ``size`` models and with one, at four features per model."""
-    models = checked_size(size, MODELS, 1, "models")
-    times = max(_LEAST, _TIMES * models // MODELS)
-    full, small = (_measured(count, times) for count in (models, 1))
+    models = resolve_size(size, MODELS, 1, "models")
+    times = max(_MIN_REPEATS, _REPEATS * models // MODELS)
+    full, small = (_measure_pages(count, times) for count in (models, 1))
     cluster = platform.cluster()
     prediction = None if cluster is None else _cost_of_viewers(platform, cluster)
     return report(
@@ -70,7 +70,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         baseline="the same pages with one model",
         values={
             "models": models,
-            "features": max(1, models // _MODELS_OF_VIEW) * OF_VIEW,
+            "features": max(1, models // _MODELS_PER_VIEW) * FEATURES_PER_VIEW,
             **full,
             "prediction": prediction,
         },
@@ -100,30 +100,34 @@ def fill(platform: Platform, models: int) -> None:
 
 
 def _resources(models: int) -> Iterator[Resource]:
-    views, card = max(1, models // _MODELS_OF_VIEW), Entity("card", key="card")
+    views, card = max(1, models // _MODELS_PER_VIEW), Entity("card", key="card")
     schema = {"card": str, "amount": float, "at": "time"}
     source = Source("payments", table="lake.payments", event_time="at", schema=schema)
-    features = {f"mean_{n + 1}h": mean(col("amount")).over(hours(n + 1)) for n in range(OF_VIEW)}
+    features = {
+        f"mean_{n + 1}h": mean(col("amount")).over(hours(n + 1)) for n in range(FEATURES_PER_VIEW)
+    }
     yield make("Project", "bench", {})
-    yield from (of_definition(card), of_definition(source))
+    yield from (resource_from_definition(card), resource_from_definition(source))
     for number in range(views):
         view = FeatureView(f"view_{number}", entity=card, source=source, features=features)
         service = FeatureService(f"service_{number}", [view])
-        yield from (of_definition(view), of_definition(service))
+        yield from (resource_from_definition(view), resource_from_definition(service))
     for number in range(models):
         name, metadata = f"bench.model_{number}", {"owner": "bench", "project": "bench"}
         yield make("ModelFamily", name, {"service": f"service_{number % views}"}, **metadata)
         yield make("Deployment", name, {"family": name}, **metadata)
 
 
-def _measured(models: int, times: int) -> Json:
+def _measure_pages(models: int, times: int) -> Json:
     with tempfile.TemporaryDirectory() as folder:
         platform = platform_at(Path(folder))
         fill(platform, models)
         key = platform.keys().create("bench", role="operator")
-        with _served(platform) as (url, process), _client(url, key) as client:
-            pages = {name: _timed(client, path, process, times) for name, path in _PAGES.items()}
-            painted = _painted(url, key, max(_LEAST, times // 5))
+        with _run_api(platform) as (url, process), _client(url, key) as client:
+            pages = {
+                name: _time_page(client, path, process, times) for name, path in _PAGES.items()
+            }
+            painted = _time_first_paint(url, key, max(_MIN_REPEATS, times // 5))
             memory = round(process.memory_info().rss / 2**20, 1)
     return {"pages": pages, "first_paint_ms": painted, "memory_mb": memory}
 
@@ -133,7 +137,7 @@ def _client(url: str, key: str) -> httpx.Client:
     return httpx.Client(base_url=url, headers=headers, timeout=120, trust_env=False)
 
 
-def _timed(client: httpx.Client, path: str, server: psutil.Process, times: int) -> Json:
+def _time_page(client: httpx.Client, path: str, server: psutil.Process, times: int) -> Json:
     """Measures a page's response time, after one request to warm the caches.
 
     Other load on the machine hardly affects the server's CPU time.
@@ -151,7 +155,7 @@ def _timed(client: httpx.Client, path: str, server: psutil.Process, times: int) 
     }
 
 
-def _painted(url: str, key: str, times: int) -> Json | None:
+def _time_first_paint(url: str, key: str, times: int) -> Json | None:
     """Returns each page's median time to first paint, or None without a browser."""
     chromium = shutil.which("chromium")
     if chromium is None or importlib.util.find_spec("playwright") is None:
@@ -175,7 +179,7 @@ def _painted(url: str, key: str, times: int) -> Json | None:
 
 
 @contextmanager
-def _served(platform: Platform) -> Iterator[tuple[str, psutil.Process]]:
+def _run_api(platform: Platform) -> Iterator[tuple[str, psutil.Process]]:
     """Runs the control API in a separate process; yields its URL and the process."""
     with socket.create_server((HOST, 0)) as listener:
         # A fresh interpreter, so that its memory is that of a server alone.
@@ -205,10 +209,10 @@ def _cost_of_viewers(platform: Platform, cluster: Cluster) -> Json:
     times_us: dict[bool, list[float]] = {False: [], True: []}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         client = build_client(Path(folder))
-        for has_viewers in (False, True) * _TURNS:
+        for has_viewers in (False, True) * _ROUNDS:
             with _viewers(cluster.http, target.key) if has_viewers else nullcontext():
                 usage = cost(lambda: open_loop(client, target, _LOAD), groups)
-            times_us[has_viewers].append(sum(usage.us_per_answer(group) for group in groups))
+            times_us[has_viewers].append(sum(usage.us_per_request(group) for group in groups))
     alone, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
     return {"alone_us": alone, "with_viewers_us": viewers_us, "ratio": round(viewers_us / alone, 3)}
 
@@ -222,7 +226,7 @@ def _viewers(url: str, key: str) -> Iterator[None]:
         with _client(url, key) as client:
             while not stop.is_set():
                 client.get(_HOME).raise_for_status()
-                stop.wait(_EVERY_S)
+                stop.wait(_REFRESH_S)
 
     threads = [threading.Thread(target=view) for _ in range(_VIEWERS)]
     for thread in threads:

@@ -21,7 +21,7 @@ class Cost:
     measured: Json
     cpu_s: Mapping[str, float]
 
-    def us_per_answer(self, group: str) -> float:
+    def us_per_request(self, group: str) -> float:
         """Returns a process group's CPU time per request, in microseconds."""
         requests: int = self.measured["requests"]
         return round(1e6 * self.cpu_s[group] / max(1, requests), 1)

@@ -12,16 +12,16 @@ from tondo.app.deployments.service.rollouts import UNDO, order
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.http import ask_service
+from tondo.app.installation.http import post_to_service
 from tondo.app.models.service.versions import move_alias
 from tondo.examples.bench.load import Target
 from tondo.examples.bench.report import Json
 from tondo.examples.demo.replay import first_requests, next_period
-from tondo.examples.demo.stage import FAMILY, Stage
-from tondo.examples.demo.traffic import Background, Body, open_model
+from tondo.examples.demo.stage import FAMILY, DemoContext
+from tondo.examples.demo.traffic import BackgroundTraffic, Body, open_model
 
 _PATH = f"/v1/models/{FAMILY}/predict"
-_ROUNDS, _PATIENCE_S, _PAUSE_S = 5, 60.0, 0.005
+_ROUNDS, _TIMEOUT_S, _PAUSE_S = 5, 60.0, 0.005
 _ACTOR = "tondo bench gallery"
 
 
@@ -45,17 +45,17 @@ def deployed_target(platform: Platform) -> Target:
 
 def next_requests(platform: Platform, count: int) -> list[Body]:
     """Returns requests for the next flights. Propagates prediction service errors."""
-    stage = Stage(platform, 1, lambda what, done, total: None)
+    stage = DemoContext(platform, 1, lambda what, done, total: None)
     period = next_period(stage)
     (request,) = first_requests(stage, period, 1, period.start)
-    response = ask_service(platform, f"{_PATH}?explain=1", request)
+    response = post_to_service(platform, f"{_PATH}?explain=1", request)
     # Features as of a time before the online version's cut would all be errors.
     positions = [view["position"] for row in response["provenance"] for view in row.values()]
     cuts = [position["cut"] for position in positions if position]
     return first_requests(stage, period, count, max([period.start, *cuts]))
 
 
-def switching(platform: Platform) -> Json:
+def measure_rollouts(platform: Platform) -> Json:
     """Promotes another version and rolls it back five times under load.
 
     Reports the longest time, in seconds, until ten consecutive responses came from the expected
@@ -74,14 +74,14 @@ def switching(platform: Platform) -> Json:
         raise NotFound(f"{FAMILY} has only one version", "Run tondo demo.")
     deploys, rollbacks = [], []
     with open_model(platform, FAMILY) as predict:
-        traffic = Background(predict, next_requests(platform, 100), _PAUSE_S).start()
+        traffic = BackgroundTraffic(predict, next_requests(platform, 100), _PAUSE_S).start()
         try:
             for _ in range(_ROUNDS):
                 deploys.append(
-                    _seconds(traffic, others[-1], lambda: _promote(platform, others[-1]))
+                    _time_switch(traffic, others[-1], lambda: _promote(platform, others[-1]))
                 )
                 rollbacks.append(
-                    _seconds(traffic, champion, lambda: order(platform, FAMILY, UNDO, _ACTOR))
+                    _time_switch(traffic, champion, lambda: order(platform, FAMILY, UNDO, _ACTOR))
                 )
         finally:
             stats = traffic.stop()
@@ -99,13 +99,13 @@ def _promote(platform: Platform, version: int) -> None:
     move_alias(platform, f"{FAMILY}:{version}", CHAMPION, _ACTOR, _ACTOR, force=True)
 
 
-def _seconds(traffic: Background, version: int, change: Callable[[], object]) -> float:
+def _time_switch(traffic: BackgroundTraffic, version: int, change: Callable[[], object]) -> float:
     """Applies a change and returns the seconds until ``version`` serves all requests."""
     started = time.perf_counter()
     change()
-    traffic.wait_for(version, _PATIENCE_S)
+    traffic.wait_for(version, _TIMEOUT_S)
     seconds = time.perf_counter() - started
-    if seconds >= _PATIENCE_S:
+    if seconds >= _TIMEOUT_S:
         message = f"version {version} is not responding"
         raise Unavailable(message, f"Run tondo why Deployment/{FAMILY}")
     return seconds

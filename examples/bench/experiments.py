@@ -14,19 +14,24 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Floats, mixture_for, p_values
+from tondo.app.experiments.policy.statistics import (
+    SAMPLE_RATIO_ALPHA,
+    Floats,
+    mixture_for,
+    p_values,
+)
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.serving.monitoring import Histogram, check, psi
 from tondo.serving.monitoring.drift import chi_square_quantile
 
 SEED = 17
 RUNS = 10_000
-UNITS, FIRST = 10_000, 100
+UNITS, MIN_UNITS = 10_000, 100
 """The number of units per arm, and the number at which testing starts."""
 ALPHA, DAYS, EFFECT = 0.05, 14, 0.1
 ROWS, SHIFTS = (100, 200, 1_000, 100_000), (0.0, 0.25, 0.5, 1.0)
-_TOGETHER = 100
+_BATCH_SIZE = 100
 _BINS = 10
 
 Draw = Callable[[np.random.Generator, tuple[int, int]], Floats]
@@ -41,7 +46,7 @@ METRICS: Mapping[str, Draw] = {
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs ``size`` simulated experiments (default: 10,000)."""
-    runs = checked_size(size, RUNS, 100, "experiments")
+    runs = resolve_size(size, RUNS, 100, "experiments")
     random = np.random.default_rng(SEED)
     alarms = {name: false_alarms(random, draw, runs) for name, draw in METRICS.items()}
     worst = {test: max(rates[test] for rates in alarms.values()) for test in alarms["normal"]}
@@ -54,8 +59,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "units_per_arm": UNITS,
             "alpha": ALPHA,
             "false_alarms": alarms,
-            "sound_assignments_called_broken": called_broken(np.random.default_rng(SEED), runs),
-            "units_until_found": _until_found(random, min(runs, 500)),
+            "sound_assignments_called_broken": false_mismatch_rates(
+                np.random.default_rng(SEED), runs
+            ),
+            "units_until_found": _units_to_detect(random, min(runs, 500)),
             "drift": [drift(random, runs, *case) for case in itertools.product(SHIFTS, ROWS)],
         },
         ratios={"false_alarms": worst["always_valid"] / worst["t_test_at_every_unit"]},
@@ -66,23 +73,25 @@ def run(platform: Platform, size: int | None = None) -> Json:
 def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str, float]:
     """Returns each test's false positive rate on experiments with no effect."""
     alarms = np.zeros(3)
-    for start in range(0, runs, _TOGETHER):
-        scores, units = _scores(random, draw, min(_TOGETHER, runs - start))
-        beyond = np.abs(scores) > _critical()
+    for start in range(0, runs, _BATCH_SIZE):
+        scores, units = _scores(random, draw, min(_BATCH_SIZE, runs - start))
+        beyond = np.abs(scores) > _critical_value()
         valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
-        alarms += [each.any(axis=1).sum() for each in (valid, beyond, beyond[:, _daily(beyond)])]
+        alarms += [
+            each.any(axis=1).sum() for each in (valid, beyond, beyond[:, _daily_indexes(beyond)])
+        ]
     names = ("always_valid", "t_test_at_every_unit", f"t_test_on_{DAYS}_days")
     return dict(zip(names, (alarms / runs).round(4).tolist(), strict=True))
 
 
-def called_broken(random: np.random.Generator, runs: int) -> dict[str, float]:
+def false_mismatch_rates(random: np.random.Generator, runs: int) -> dict[str, float]:
     """Returns the fraction of evenly split experiments flagged for sample ratio mismatch."""
-    limit, broken = chi_square_quantile(BROKEN_BELOW, 1), np.zeros(2)
+    limit, broken = chi_square_quantile(SAMPLE_RATIO_ALPHA, 1), np.zeros(2)
     units = np.arange(1.0, 2 * UNITS + 1)
-    for start in range(0, runs, _TOGETHER):
-        first = random.integers(0, 2, (min(_TOGETHER, runs - start), len(units))).cumsum(axis=1)
-        beyond = ((2 * first - units) ** 2 / units > limit)[:, 2 * FIRST - 1 :]
-        broken += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily(beyond)])]
+    for start in range(0, runs, _BATCH_SIZE):
+        first = random.integers(0, 2, (min(_BATCH_SIZE, runs - start), len(units))).cumsum(axis=1)
+        beyond = ((2 * first - units) ** 2 / units > limit)[:, 2 * MIN_UNITS - 1 :]
+        broken += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily_indexes(beyond)])]
     names = ("looked_at_every_unit", f"looked_on_{DAYS}_days")
     return dict(zip(names, (broken / runs).round(4).tolist(), strict=True))
 
@@ -101,15 +110,15 @@ def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> di
     return {"shift": shift, "rows": rows, "drifted": ours / runs, "psi_above_0.1": usual / runs}
 
 
-def _until_found(random: np.random.Generator, runs: int) -> dict[str, float]:
+def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]:
     """Returns the median units per arm to detect an effect of 0.1 standard deviations.
 
     The t-test needs a size that is planned for this effect (80 % power) and looks only once.
     """
     scores, units = _scores(random, METRICS["normal"], runs, EFFECT)
     valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
-    first = np.where(valid.any(axis=1), valid.argmax(axis=1) + FIRST, np.inf)
-    planned = 2 * ((_critical() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
+    first = np.where(valid.any(axis=1), valid.argmax(axis=1) + MIN_UNITS, np.inf)
+    planned = 2 * ((_critical_value() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
     return {"always_valid": float(np.median(first)), "t_test_of_planned_size": round(planned)}
 
 
@@ -126,16 +135,16 @@ def _scores(
         values = draw(random, (runs, UNITS)) + shift
         mean = values.cumsum(axis=1) / count
         squares = (values**2).cumsum(axis=1) / count
-        means.append(mean[:, FIRST - 1 :])
-        variances.append((squares - mean**2)[:, FIRST - 1 :] / (count[FIRST - 1 :] - 1))
+        means.append(mean[:, MIN_UNITS - 1 :])
+        variances.append((squares - mean**2)[:, MIN_UNITS - 1 :] / (count[MIN_UNITS - 1 :] - 1))
     error = np.sqrt(np.maximum(sum(variances), 1e-300))
-    return (means[1] - means[0]) / error, 2 * count[FIRST - 1 :]
+    return (means[1] - means[0]) / error, 2 * count[MIN_UNITS - 1 :]
 
 
-def _daily(looks: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
+def _daily_indexes(looks: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
     """Returns the indexes of the checks made by someone who checks once a day."""
     return np.linspace(0, looks.shape[1] - 1, DAYS).astype(np.int64)
 
 
-def _critical() -> float:
+def _critical_value() -> float:
     return NormalDist().inv_cdf(1 - ALPHA / 2)

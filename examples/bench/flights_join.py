@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.projects.service.loading.paths import load_library
-from tondo.examples.bench.report import Json, measured
+from tondo.examples.bench.report import Json, measure
 from tondo.examples.demo.stage import PROJECT, SOURCES
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.batch.join import join_in_memory
@@ -32,7 +32,7 @@ _REFS = (
     "airport_weather:*"
 )
 _MINUTE, _HOUR = 60_000_000, 3_600_000_000
-_REPORTED = 5 * _MINUTE
+_REPORT_LAG = 5 * _MINUTE
 """How long after a departure or landing its report arrives."""
 _LAST_LANDING = ("arr_delay", "landed_at")
 _WEATHER = ("temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib")
@@ -85,8 +85,8 @@ def join_flights() -> tuple[Json, float]:
         files = write_sources(Path(folder))
         tables = {name: pq.read_table(files[name]) for name in SOURCES}
     spine = tables["flights"].select(["carrier", "origin", "dest", "tailnum", "departed_at"])
-    joined, ours = measured(lambda: join_in_memory(plan, tables, spine, "departed_at"))
-    expected, seconds = _in_sql(tables, spine)
+    joined, ours = measure(lambda: join_in_memory(plan, tables, spine, "departed_at"))
+    expected, seconds = _join_in_sql(tables, spine)
     values = {
         "flights_rows": spine.num_rows,
         "flights_features": len(plan.outputs),
@@ -99,7 +99,9 @@ def join_flights() -> tuple[Json, float]:
     return values, ours.seconds / seconds
 
 
-def _in_sql(tables: Mapping[str, pa.Table], spine: pa.Table) -> tuple[dict[str, pa.Array], float]:
+def _join_in_sql(
+    tables: Mapping[str, pa.Table], spine: pa.Table
+) -> tuple[dict[str, pa.Array], float]:
     """Computes the features in DuckDB; returns the columns and the elapsed seconds."""
     columns: dict[str, pa.Array] = {}
     seconds = 0.0
@@ -108,7 +110,7 @@ def _in_sql(tables: Mapping[str, pa.Table], spine: pa.Table) -> tuple[dict[str, 
             _load(connection, name, table)
         _load(connection, "spine", spine.append_column("n", pa.array(range(spine.num_rows))))
         for view, sql in _statements():
-            result, cost = measured(connection.sql(sql).to_arrow_table)
+            result, cost = measure(connection.sql(sql).to_arrow_table)
             seconds += cost.seconds
             result = result.sort_by("n").drop_columns(["n"])
             for name, column in zip(result.column_names, result.columns, strict=True):
@@ -131,7 +133,7 @@ def _load(connection: Any, name: str, table: pa.Table) -> None:
 
 def _statements() -> list[tuple[str, str]]:
     """A query for each view, with its columns and ``n``, the row of the spine."""
-    landings = _latest_sql("landings", "tailnum", "landed_at", _REPORTED, 168, _LAST_LANDING)
+    landings = _latest_sql("landings", "tailnum", "landed_at", _REPORT_LAG, 168, _LAST_LANDING)
     weather = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER)
     return [
         *((view.name, _windows_sql(view)) for view in _WINDOWED_VIEWS),
@@ -150,7 +152,7 @@ def _windows_sql(view: _WindowedView) -> str:
                      count(*) filter (where {delay} > 15) as late
               from {view.events} group by all)
         window w as (partition by {keys} order by t rows unbounded preceding)"""
-    columns, joins = ["s.n"], [_asof("u", view.keys, f"s.departed_at > u.t + {_REPORTED}")]
+    columns, joins = ["s.n"], [_asof("u", view.keys, f"s.departed_at > u.t + {_REPORT_LAG}")]
     for hours, names in view.columns.items():
         hop = _HOUR if hours >= 24 else 5 * _MINUTE
         start = f"(s.departed_at - {hours * _HOUR}) // {hop} * {hop}"

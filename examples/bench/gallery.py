@@ -18,17 +18,17 @@ from pathlib import Path
 import numpy as np
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Verdict
+from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
-from tondo.app.cluster.service.loop.world import MemoryWorld
+from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.deployed import switching
-from tondo.examples.bench.processes import finished
-from tondo.examples.bench.report import Json, checked_size, measured, report
+from tondo.examples.bench.deployed import measure_rollouts
+from tondo.examples.bench.processes import run_engine
+from tondo.examples.bench.report import Json, measure, report, resolve_size
 from tondo.features.system.clock import SystemClock
 from tondo.serving.models.desired import DesiredState
 from tondo.training.artifacts import LocalArtifacts
@@ -48,8 +48,8 @@ from tondo.training.gallery.sql import SqlGallery
 SEED = 5
 VERSIONS, PER_FAMILY, CREATORS = 200_000, 40, 64
 PAGE = 50
-_TEAMS, _TABLES, _LABELLED = 20, 25, 50
-_SEARCHES, _BARE, _MLFLOW_VERSIONS = 200, 1_000, 1_000
+_TEAMS, _TABLES, _LABEL_EVERY = 20, 25, 50
+_SEARCHES, _BASELINE_INSERTS, _MLFLOW_VERSIONS = 200, 1_000, 1_000
 _MLFLOW = Path(__file__).parent / "arms" / "mlflow_registry.py"
 _NO_MLFLOW = "not measured: set bench.mlflow_python to an interpreter with mlflow"
 
@@ -60,20 +60,20 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The MLflow ratios are null unless ``bench.mlflow_python`` is set. If the example model is being
     served, its deployments and rollbacks are also timed.
     """
-    versions = checked_size(size, VERSIONS, 1_000, "versions")
+    versions = resolve_size(size, VERSIONS, 1_000, "versions")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         catalog, gallery_file = Path(folder, "catalog.db"), Path(folder, "gallery.db")
         created = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
-        bare = _bare(Path(folder) / "bare.db")
+        bare = _baseline_insert_rate(Path(folder) / "bare.db")
         with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
-            times_ms, cost = measured(lambda: _search(gallery, versions))
+            times_ms, cost = measure(lambda: _search(gallery, versions))
         stored = gallery_file.stat().st_size
-        resync_s = _resynchronisation_s(Path(folder) / "loop", versions // PER_FAMILY)
+        resync_s = _time_resync(Path(folder) / "loop", versions // PER_FAMILY)
     mlflow_python = platform.settings.bench.mlflow_python
     command = [mlflow_python, str(_MLFLOW), str(_MLFLOW_VERSIONS), str(CREATORS)]
-    mlflow = finished("MLflow", command) if mlflow_python else {}
+    mlflow = run_engine("MLflow", command) if mlflow_python else {}
     try:
-        switched: Json | str = switching(platform)
+        switched: Json | str = measure_rollouts(platform)
     except (NotFound, Unavailable) as error:
         switched = f"not measured: {error.what}"
 
@@ -130,8 +130,8 @@ def _create(service: ControlService, number: int, families: int) -> tuple[str, i
     try:
         created = service.ask("create_version", {"draft": to_data(_draft(number, families))})
         name = {"family": created["family"], "version": created["version"]}
-        if number % _LABELLED == 0:
-            labels = {"team": f"team{number // _LABELLED % _TEAMS}"}
+        if number % _LABEL_EVERY == 0:
+            labels = {"team": f"team{number // _LABEL_EVERY % _TEAMS}"}
             service.ask("label_version", {**name, "labels": labels})
     except TondoError:
         return None
@@ -170,7 +170,7 @@ def family_name(number: int) -> str:
     return f"project{number % 100}.family{number}"
 
 
-def _bare(path: Path) -> float:
+def _baseline_insert_rate(path: Path) -> float:
     """Measures inserts per second into a plain SQLite table, syncing after each insert."""
     content = bytes(2_000)
     with closing(sqlite3.connect(path, isolation_level=None)) as db:
@@ -180,9 +180,9 @@ def _bare(path: Path) -> float:
             "CREATE TABLE versions (family, version, content, PRIMARY KEY (family, version))"
         )
         started = time.perf_counter()
-        for number in range(_BARE):
+        for number in range(_BASELINE_INSERTS):
             db.execute("INSERT INTO versions VALUES ('bare', ?, ?)", (number, content))
-        return _BARE / (time.perf_counter() - started)
+        return _BASELINE_INSERTS / (time.perf_counter() - started)
 
 
 def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
@@ -214,12 +214,14 @@ def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
     }
     times_ms: dict[str, float] = {}
     for name, search in kinds.items():
-        wall, cpu = np.percentile([_timed(gallery, search()) for _ in range(_SEARCHES)], 99, axis=0)
+        wall, cpu = np.percentile(
+            [_time_search(gallery, search()) for _ in range(_SEARCHES)], 99, axis=0
+        )
         times_ms |= {f"{name}_p99_ms": float(wall) * 1e3, f"{name}_cpu_p99_ms": float(cpu) * 1e3}
     return times_ms
 
 
-def _timed(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
+def _time_search(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
     """Returns a search's wall-clock time and CPU time, in seconds."""
     started, cpu_started = time.perf_counter(), time.thread_time()
     if not gallery.search(search):
@@ -227,7 +229,7 @@ def _timed(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
     return time.perf_counter() - started, time.thread_time() - cpu_started
 
 
-class _TimedWorld(MemoryWorld):
+class _TimedWorld(MemoryClusterRuntime):
     """In-memory replicas that record when they loaded their models."""
 
     loaded_at = 0.0
@@ -238,7 +240,7 @@ class _TimedWorld(MemoryWorld):
         self.loaded_at = time.perf_counter()
 
 
-def _resynchronisation_s(folder: Path, deployments: int) -> float:
+def _time_resync(folder: Path, deployments: int) -> float:
     """Returns the seconds needed to restore all models after every replica restarts.
 
     The in-memory replicas load instantly, so this measures only the control loop.
@@ -260,7 +262,7 @@ def _resynchronisation_s(folder: Path, deployments: int) -> float:
             gallery,
             artifacts,
             world,
-            lambda family, candidate: Verdict(),
+            lambda family, candidate: ValidationVerdict(),
             clock=clock,
             state_file=folder / "serving.json",
         )

@@ -22,12 +22,19 @@ from tondo.app.cluster.service.ports import free_port
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.gateway import KEY, MODELS, echo_and_gateway
 from tondo.examples.bench.cpu import Group, cpu_s, replicas_of
-from tondo.examples.bench.load import MOST, OpenLoop, Target, build_client, closed_loop, open_loop
-from tondo.examples.bench.processes import HOST, family_of, running
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.load import (
+    MAX_CONNECTIONS,
+    OpenLoop,
+    Target,
+    build_client,
+    closed_loop,
+    open_loop,
+)
+from tondo.examples.bench.processes import HOST, process_tree, run_server
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.genai_gateway.on_ray import APP
 
-AT_ONCE = 128
+CONCURRENCY = 128
 STREAMS = 10_000
 _ROUNDS = 5
 _SECONDS = 10.0
@@ -59,16 +66,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     The LiteLLM ratios are null unless ``bench.litellm_python`` is set.
     """
-    streams = checked_size(size, STREAMS, 2 * AT_ONCE, "streams")
+    streams = resolve_size(size, STREAMS, 2 * CONCURRENCY, "streams")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
         client = build_client(folder)
         with _arms(folder, platform.settings.bench.litellm_python) as arms:
-            requests = _interleaved(client, arms)
+            requests = _measure_arms(client, arms)
             values = {
                 "requests": requests,
-                **_added(requests),
-                **_streamed(client, arms),
+                **_added_latency(requests),
+                **_measure_streaming(client, arms),
                 **_memory(client, arms["ours"], streams),
                 "litellm": "measured" if "litellm" in arms else _NO_LITELLM,
             }
@@ -88,7 +95,7 @@ def _arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
     with ExitStack() as stack:
         upstream = stack.enter_context(model_server())
         serve = stack.enter_context(echo_and_gateway(folder, upstream))
-        processes = family_of(psutil.Process())
+        processes = process_tree(psutil.Process())
         arms = {
             "direct": Arm(f"{upstream}{MODELS['m']}{_CHAT}"),
             "echo": Arm(f"{serve}/echo", replicas_of(processes, "echo")),
@@ -105,7 +112,7 @@ def model_server() -> Iterator[str]:
     port = free_port()
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.model_server", str(port)]
-    with running(command, f"{url}/0/0{_CHAT}"):
+    with run_server(command, f"{url}/0/0{_CHAT}"):
         yield url
 
 
@@ -123,16 +130,18 @@ def _litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
     command = [python, "-E", "-m", "litellm.proxy.proxy_cli", "--config", str(config)]
     command += ["--host", HOST, "--port", str(port)]
     url, variables = f"http://{HOST}:{port}", {"LITELLM_LOCAL_MODEL_COST_MAP": "True"}
-    with running(command, f"{url}/", LITELLM_LOG="ERROR", **variables) as process:
-        yield Arm(f"{url}/v1{_CHAT}", family_of(process))
+    with run_server(command, f"{url}/", LITELLM_LOG="ERROR", **variables) as process:
+        yield Arm(f"{url}/v1{_CHAT}", process_tree(process))
 
 
-def _interleaved(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
+def _measure_arms(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
     """Measures the arms in turn for several rounds, so that other load affects all equally.
 
     Returns the medians of each arm.
     """
-    rounds = [{name: _loaded(client, arm) for name, arm in arms.items()} for _ in range(_ROUNDS)]
+    rounds = [
+        {name: _measure_arm(client, arm) for name, arm in arms.items()} for _ in range(_ROUNDS)
+    ]
     return {
         name: {
             key: round(statistics.median(each[name][key] for each in rounds), 1)
@@ -142,12 +151,12 @@ def _interleaved(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
     }
 
 
-def _loaded(client: Path, arm: Arm) -> dict[str, float]:
+def _measure_arm(client: Path, arm: Arm) -> dict[str, float]:
     """Measures one arm with one connection, then with several."""
     target, seconds = arm.target(), _SECONDS / _ROUNDS
-    closed_loop(client, target, MOST, 0.2)
+    closed_loop(client, target, MAX_CONNECTIONS, 0.2)
     serial, before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
-    parallel = closed_loop(client, target, MOST, seconds)
+    parallel = closed_loop(client, target, MAX_CONNECTIONS, seconds)
     return {
         "p50_us": serial["p50_us"],
         "p99_us": serial["p99_us"],
@@ -157,7 +166,7 @@ def _loaded(client: Path, arm: Arm) -> dict[str, float]:
     }
 
 
-def _added(requests: Mapping[str, Json]) -> Json:
+def _added_latency(requests: Mapping[str, Json]) -> Json:
     """The latency that our gateway adds to a request, with one connection."""
     ours = requests["ours"]["p50_us"]
     return {
@@ -166,20 +175,20 @@ def _added(requests: Mapping[str, Json]) -> Json:
     }
 
 
-def _streamed(client: Path, arms: Mapping[str, Arm]) -> Json:
+def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
     """Measures completion and added latency of concurrent streams (64 words, 20 ms apart)."""
     streams = {
-        name: read_streams(client, arm, "m", 2 * AT_ONCE)
+        name: read_streams(client, arm, "m", 2 * CONCURRENCY)
         for name, arm in arms.items()
         if name != "echo"
     }
     ours, direct = streams["ours"], streams["direct"]
     first = {
-        "8 words": read_streams(client, arms["ours"], "short", AT_ONCE, at_once=8, words=8),
+        "8 words": read_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
         "64 words": read_streams(client, arms["ours"], "m", 16, at_once=8),
     }
     return {
-        "streams": AT_ONCE if ours["whole"] == ours["requests"] else 0,
+        "streams": CONCURRENCY if ours["whole"] == ours["requests"] else 0,
         "inter_token_p99_ms": round((ours["gap_p99_us"] - direct["gap_p99_us"]) / 1_000, 2),
         "first_token_ms": {
             length: round(read["first_p50_us"] / 1_000, 2) for length, read in first.items()
@@ -189,7 +198,7 @@ def _streamed(client: Path, arms: Mapping[str, Arm]) -> Json:
 
 
 def read_streams(
-    client: Path, arm: Arm, model: str, streams: int, at_once: int = AT_ONCE, words: int = 64
+    client: Path, arm: Arm, model: str, streams: int, at_once: int = CONCURRENCY, words: int = 64
 ) -> Json:
     """Runs a streaming load test. ``whole`` in the result counts the complete streams.
 

@@ -21,10 +21,10 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
+from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
 from tondo.features import Source
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.ingest import Screen, ingest
+from tondo.features.offline.ingest import RowValidator, ingest
 from tondo.features.reading.files import data_files
 from tondo.features.reading.piece import PIECE_ROWS
 from tondo.features.reading.table import TypedRows
@@ -56,7 +56,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     The ratio of memory is null up to a million rows. Raises BadInput below 1,000 rows.
     """
-    rows = checked_size(size, ROWS, 1_000, "rows")
+    rows = resolve_size(size, ROWS, 1_000, "rows")
     small_rows = min(rows, MILLION)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         file = write_payments(Path(folder, "few.parquet"), small_rows)
@@ -137,7 +137,7 @@ def _as_csv(file: Path) -> Path:
 def _as_ndjson(file: Path) -> Path:
     path = file.with_suffix(".ndjson")
     with path.open("wb") as lines:
-        for piece in _pieces(file):
+        for piece in _read_batches(file):
             lines.writelines(
                 orjson.dumps(row, option=orjson.OPT_APPEND_NEWLINE) for row in piece.to_pylist()
             )
@@ -151,7 +151,7 @@ def _round(file: Path) -> dict[str, float]:
 
 
 def _seconds(part: Callable[[Path], None], file: Path) -> float:
-    return measured(lambda: part(file))[1].seconds
+    return measure(lambda: part(file))[1].seconds
 
 
 def _ingest(file: Path) -> None:
@@ -161,21 +161,21 @@ def _ingest(file: Path) -> None:
 
 def _copy(file: Path) -> None:
     with tempfile.TemporaryDirectory(dir=file.parent) as folder:
-        _write(Path(folder, file.name), _pieces(file))
+        _write(Path(folder, file.name), _read_batches(file))
 
 
 def _check(file: Path) -> None:
-    (data,), screen = data_files([file]), Screen(_SOURCE, SystemClock().now())
+    (data,), screen = data_files([file]), RowValidator(_SOURCE, SystemClock().now())
     for rows in TypedRows.of(data, _SOURCE.columns, _SOURCE.format).tables():
         screen.accept(rows, file.name)
 
 
 def _read(file: Path) -> None:
-    for _ in _pieces(file):
+    for _ in _read_batches(file):
         pass
 
 
-def _pieces(file: Path) -> Iterator[pa.Table]:
+def _read_batches(file: Path) -> Iterator[pa.Table]:
     """Reads the file with plain pyarrow, using ingestion's batch size and options."""
     with pq.ParquetFile(file, pre_buffer=False) as opened:
         for batch in opened.iter_batches(PIECE_ROWS):
@@ -188,4 +188,4 @@ def _peak_memory(file: Path) -> float:
 
 
 def _added_memory(file: Path) -> int:
-    return measured(lambda: _ingest(file))[1].added_memory_bytes
+    return measure(lambda: _ingest(file))[1].added_memory_bytes

@@ -21,13 +21,13 @@ from tondo.app.installation.compose import Platform
 from tondo.examples.bench.point_in_time import compare
 from tondo.examples.bench.report import (
     Json,
-    Measured,
-    checked_size,
+    ResourceUsage,
     in_new_process,
-    measured,
+    measure,
     report,
+    resolve_size,
 )
-from tondo.examples.bench.stream import RATE, Joined, Worker
+from tondo.examples.bench.stream import RATE, BenchWorker, JoinedSourceData
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, VIEW, Payments
 from tondo.features import Entity, FeatureView, Library, Source, col, last, resolve
 from tondo.features.offline.iceberg import IcebergLake
@@ -64,7 +64,7 @@ LIMITED = replace(
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs both parts; ``size`` is the number of events in batch. Raises BadInput below 20,000."""
-    events = checked_size(size, EVENTS, 20_000)
+    events = resolve_size(size, EVENTS, 20_000)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         batch = _batch(Path(folder), events)
         pause_s = platform.settings.stream.flush_s / 2
@@ -90,7 +90,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _batch(folder: Path, events: int) -> dict[str, Measured]:
+def _batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
     """Joins the same files with both engines, each in its own process, and compares the values."""
     random = np.random.default_rng(SEED)
 
@@ -119,13 +119,13 @@ def _batch(folder: Path, events: int) -> dict[str, Measured]:
     return costs
 
 
-def _join(folder: Path) -> Measured:
+def _join(folder: Path) -> ResourceUsage:
     plan, lake = resolve(Library.from_definitions([TASTE]), "taste:*"), IcebergLake(folder / "lake")
     spine, out = folder / "spine.parquet", folder / "tondo.parquet"
-    return measured(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
+    return measure(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
 
 
-def _join_in_sql(folder: Path) -> Measured:
+def _join_in_sql(folder: Path) -> ResourceUsage:
     sql = f"""
         copy (
             with priced as (
@@ -136,12 +136,12 @@ def _join_in_sql(folder: Path) -> Measured:
             asof left join priced p on s.user = p.user and s.t > p.t
         ) to '{folder}/duckdb.parquet' (format parquet, compression zstd)"""
     with duckdb.connect() as connection:
-        return measured(lambda: connection.execute(sql))[1]
+        return measure(lambda: connection.execute(sql))[1]
 
 
 def _stream(
     folder: Path, events: int, pause_s: float, view: FeatureView
-) -> tuple[Measured, list[float]]:
+) -> tuple[ResourceUsage, list[float]]:
     """Returns the time to catch up on a backlog, and freshness (ms) under open-loop load."""
     clock, lake = SystemClock(), MemoryLake()
     payments = Payments(clock, _ENTITIES)
@@ -150,7 +150,9 @@ def _stream(
         EmbeddedLog(folder / "taps", 1, clock) as log,
         EmbeddedLog(folder / "limits", 1, clock) as limits_log,
     ):
-        worker = Worker(folder / "worker", log, payments, pause_s, view, Joined(lake, limits_log))
+        worker = BenchWorker(
+            folder / "worker", log, payments, pause_s, view, JoinedSourceData(lake, limits_log)
+        )
         limits_log.append(0, _limits(payments, events // 10))
         catch_up = worker.catch_up(payments.rows(events))
         delays_ms = worker.freshness(payments, min(events, 3 * RATE))

@@ -17,9 +17,9 @@ from tondo.app.errors import Unavailable
 from tondo.examples.bench.report import Json
 
 SEED = 5
-MOST = 8
+MAX_CONNECTIONS = 8
 """The number of closed-loop connections needed to saturate a server."""
-_AT_ONCE = 1e6
+_UNLIMITED_RATE = 1e6
 _IDLE = ("chrt", "-i", "0")
 
 
@@ -78,25 +78,25 @@ def _request_bytes(target: Target, body: bytes) -> bytes:
 
 def closed_loop(client: Path, target: Target, connections: int, seconds: float) -> Json:
     """Measures sequential requests on each connection."""
-    with _running(client, target, (connections, seconds)) as process:
+    with _run_generator(client, target, (connections, seconds)) as process:
         return _result(process)
 
 
 def closed_loops(client: Path, target: Target, seconds: float) -> dict[int, Json]:
     """Warms up the server, then measures it with one connection and with several."""
-    closed_loop(client, target, MOST, 0.5)
-    return {count: closed_loop(client, target, count, seconds) for count in (1, MOST)}
+    closed_loop(client, target, MAX_CONNECTIONS, 0.5)
+    return {count: closed_loop(client, target, count, seconds) for count in (1, MAX_CONNECTIONS)}
 
 
 def open_loop(client: Path, target: Target, load: OpenLoop) -> Json:
     """Measures latency from each request's scheduled time. A missing response is an error."""
-    with _running(client, target, load.numbers) as process:
+    with _run_generator(client, target, load.numbers) as process:
         return _result(process)
 
 
-def saturated(client: Path, target: Target, requests: int, connections: int) -> Json:
+def saturate(client: Path, target: Target, requests: int, connections: int) -> Json:
     """Measures the throughput with all requests due at once; their latencies are meaningless."""
-    return open_loop(client, target, OpenLoop(_AT_ONCE, requests, connections))
+    return open_loop(client, target, OpenLoop(_UNLIMITED_RATE, requests, connections))
 
 
 @contextmanager
@@ -105,7 +105,7 @@ def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callabl
 
     It simulates clients on other machines, so it only gets the CPU time that nothing else wants.
     """
-    with _running(client, target, load.numbers, _IDLE) as process:
+    with _run_generator(client, target, load.numbers, _IDLE) as process:
         assert process.stdout is not None
         process.stdout.readline()  # wait until connected; stopping earlier gives no results
 
@@ -117,7 +117,7 @@ def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callabl
 
 
 @contextmanager
-def _running(
+def _run_generator(
     client: Path, target: Target, numbers: Sequence[float], prefix: Sequence[str] = ()
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the load generator until the end of the block."""

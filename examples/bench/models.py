@@ -20,10 +20,10 @@ from typing import Any
 import numpy as np
 import orjson
 
-from tondo.app.cluster.service.replica import Loader
+from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.replica import NoExporter
-from tondo.examples.bench.report import Json, checked_size, in_new_process, report, resident_bytes
+from tondo.examples.bench.report import Json, in_new_process, report, resident_bytes, resolve_size
 from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
 from tondo.examples.bench.synthetic_replicas import write_model
 from tondo.features.online.lmdb import LmdbStore
@@ -34,18 +34,18 @@ from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.metrics import BatchedMetrics
 from tondo.serving.prediction_logs.buffer import NoLog
 from tondo.serving.predictor import PredictionLog, Predictor
-from tondo.serving.replica import settle
+from tondo.serving.replica import tune_interpreter
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
 from tondo.training.package import validate_in_child
-from tondo.training.package.memory import give_back
+from tondo.training.package.memory import release_memory
 
 SEED = 28
-MODELS, EXPONENT, SHARE = 5_000, 1.1, 4
+MODELS, EXPONENT, OVERCOMMIT = 5_000, 1.1, 4
 _REQUESTS, _SCAN = 2, 0.1
 """Requests per model: by Zipf's law, and in the scan."""
 _RATE, _SCAN_RATE = 200.0, 20.0
-_EVENTS, _LIFE_US = 20_000, 3_600_000_000
+_EVENTS, _TTL_US = 20_000, 3_600_000_000
 _HOT = "model-0"
 Floats = np.ndarray[Any, np.dtype[np.float64]]
 
@@ -67,10 +67,10 @@ class ManyModels:
         fill(store, plan, _EVENTS, clock.now())
         package = write_model(folder / "package", plan)
         size = validate_in_child(package.path, package.digest).resident_bytes
-        self.budget = size * count // SHARE
+        self.budget = size * count // OVERCOMMIT
         self.bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 1_000)]
-        loader = Loader(store, store, clock, cache_us=_LIFE_US, shared_us=_LIFE_US)
-        self.cache = ModelCache(loader.model, self.budget, clock, released=give_back)
+        loader = ReplicaLoader(store, store, clock, cache_us=_TTL_US, shared_us=_TTL_US)
+        self.cache = ModelCache(loader.model, self.budget, clock, released=release_memory)
         metrics = BatchedMetrics(NoExporter())
         predictor = Predictor(clock, log or NoLog(), metrics, self.cache)
         self.slots = ModelSlots(predictor, self.cache, loader.service)
@@ -105,23 +105,23 @@ class ManyModels:
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs all parts; ``size`` is the number of models. Raises BadInput below 100."""
-    return in_new_process(measure_models, checked_size(size, MODELS, 100, "models"))
+    return in_new_process(measure_models, resolve_size(size, MODELS, 100, "models"))
 
 
 def measure_models(count: int) -> Json:
     """Benchmarks ``count`` models, configuring this process like a replica."""
     with tempfile.TemporaryDirectory() as folder:
         many = ManyModels(Path(folder), count)
-        give_back()
+        release_memory()
         before = resident_bytes()
         start_s = many.start()
-        settle()
-        result = _measured(many, before, start_s)
+        tune_interpreter()
+        result = _measure(many, before, start_s)
         many.slots.close()
         return result
 
 
-def _measured(many: ManyModels, before: int, start_s: float) -> Json:
+def _measure(many: ManyModels, before: int, start_s: float) -> Json:
     random = np.random.default_rng(SEED)
     count = len(many.models)
     weights = 1.0 / np.arange(1, count + 1) ** EXPONENT

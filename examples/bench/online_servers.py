@@ -35,8 +35,8 @@ _RATE, _SECONDS = 200, 10.0
 _WARM_UP_S = 15.0
 """Time for a newly started Cassandra to JIT-compile its hot code."""
 _DROP_S = 60.0
-_SIZED = 200
-_LIFE_US = 3_600_000_000
+_SAMPLE_KEYS = 200
+_TTL_US = 3_600_000_000
 _NO_CASSANDRA = "not measured: Cassandra is not configured (TONDO_ONLINE_STORE=cassandra)"
 _NO_REDIS = "not measured: no shared cache is configured (TONDO_ONLINE_CACHE_REDIS_URL)"
 Plans = Mapping[str, ServicePlan]
@@ -70,9 +70,9 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
         }
         for name, read_plan in plans.items():
             values |= _read_costs(
-                f"cassandra_{name}", read_plan, store, lambda: _listener_s(settings)
+                f"cassandra_{name}", read_plan, store, lambda: _cassandra_cpu_s(settings)
             )
-        return values | _write_costs(plan, store, lambda: _listener_s(settings), events)
+        return values | _write_costs(plan, store, lambda: _cassandra_cpu_s(settings), events)
     finally:
         database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_S)
 
@@ -93,7 +93,7 @@ def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[fl
         return list(threads.map(read, range(int(seconds * _RATE))))
 
 
-def _listener_s(settings: OnlineSettings) -> float | None:
+def _cassandra_cpu_s(settings: OnlineSettings) -> float | None:
     """The CPU seconds of the process on this machine that listens on Cassandra's port, if any."""
     for process in psutil.process_iter():
         try:
@@ -126,9 +126,9 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
         prefix = f"tondo-bench-{uuid4().hex[:8]}"
         tier = RedisTier(client, prefix=prefix)
         try:
-            cached = CachedReads(store, tier, clock, name="L2", life_us=_LIFE_US)
+            cached = CachedReads(store, tier, clock, name="L2", life_us=_TTL_US)
             values |= _read_costs(f"redis_cache_{name}", plan, cached, redis_s)
-            keys = islice(client.scan_iter(f"{prefix}*", count=_SIZED), _SIZED)
+            keys = islice(client.scan_iter(f"{prefix}*", count=_SAMPLE_KEYS), _SAMPLE_KEYS)
             sizes: Any = [client.memory_usage(key) for key in keys]
             values[f"redis_cache_{name}_bytes_per_cell"] = round(fmean(sizes))
         finally:

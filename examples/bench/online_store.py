@@ -23,10 +23,10 @@ import orjson
 from tondo.app.cluster.service.ports import free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.examples.bench.load import MOST, Target, build_client, closed_loops
+from tondo.examples.bench.load import MAX_CONNECTIONS, Target, build_client, closed_loops
 from tondo.examples.bench.online_servers import measure_cache, measure_cassandra
-from tondo.examples.bench.processes import HOST, running
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.processes import HOST, run_server
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.examples.bench.synthetic_features import fifty_plan, fill, flights_plan, request_rows
 from tondo.examples.bench.synthetic_payments import SEED
 from tondo.examples.bench.synthetic_replicas import replica
@@ -43,13 +43,13 @@ from tondo.serving.models.desired import DesiredState, save_state
 EVENTS = 20_000
 REQUESTS = 10_000
 _BATCH = 100
-_LIFE_US = 60_000_000
+_TTL_US = 60_000_000
 Rows = Sequence[dict[str, Any]]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs all parts; ``size`` is the number of events per view. Raises BadInput below 1,000."""
-    events = checked_size(size, EVENTS, 1_000)
+    events = resolve_size(size, EVENTS, 1_000)
     flights, fifty, requests = flights_plan(), fifty_plan(), min(REQUESTS, events)
     with tempfile.TemporaryDirectory() as folder:
         store = LmdbStore(Home(Path(folder)).online)
@@ -57,11 +57,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
         rows = request_rows(flights, min(2_000, requests))
         gc.collect()
         gc.freeze()  # as a replica does after loading
-        l1 = _latencies(flights, store, rows, requests, _LIFE_US)
+        l1 = _latencies(flights, store, rows, requests, _TTL_US)
         cold = _latencies(flights, store, rows, requests, 0)
         bare = _bare_gets(Path(folder) / "bare", store, flights, rows, requests)
         many = _latencies(fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH)
-        http, http_ratio = _over_http(Path(folder), fifty, 3.0 if size is None else 0.3)
+        http, http_ratio = _measure_http(Path(folder), fifty, 3.0 if size is None else 0.3)
     gc.unfreeze()
     plans, online = {"5_views": flights, "1_view": flights_plan(1)}, platform.settings.online
     return report(
@@ -112,7 +112,7 @@ def _latencies(
     clock = SystemClock()
     reader = FeatureReader(plan, store, cache_us=life_us, clock=clock)
     batches = [list(rows[start : start + batch]) for start in range(0, len(rows), batch)]
-    return _timed(lambda rows: reader.read(rows, [clock.now()] * batch), batches, requests)
+    return _time_reads(lambda rows: reader.read(rows, [clock.now()] * batch), batches, requests)
 
 
 def _bare_gets(
@@ -133,10 +133,10 @@ def _bare_gets(
                     cells[keys[-1][-1]] = cell
     with Checkpoint(folder) as bare:
         bare.save(1, {"cells": cells.items()})
-        return _timed(lambda some: bare.get("cells", some), keys, requests)
+        return _time_reads(lambda some: bare.get("cells", some), keys, requests)
 
 
-def _timed(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) -> Latencies:
+def _time_reads(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) -> Latencies:
     """Warms up on all inputs, then times ``requests`` calls that cycle through them."""
     for item in inputs:
         read(item)
@@ -149,7 +149,7 @@ def _timed(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) 
     return Latencies(times_us, round(1e6 * (time.process_time() - cpu) / requests, 1))
 
 
-def _over_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
+def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
     """Measures a replica over HTTP, and its throughput relative to an echo server."""
     client = build_client(folder)
     bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
@@ -165,13 +165,13 @@ def _over_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, f
         f"--port={port}",
     ]
     url = f"http://{HOST}:{port}/"
-    with running([*command, "--no-access-log", "--log-level=warning"], url):
+    with run_server([*command, "--no-access-log", "--log-level=warning"], url):
         bare = closed_loops(client, Target(url, bodies), seconds)
     values = {
         "http": "a replica's handler under uvicorn, without Ray Serve and HAProxy",
-        "http_req_per_s": ours[MOST]["requests_per_s"],
+        "http_req_per_s": ours[MAX_CONNECTIONS]["requests_per_s"],
         "http_p50_us": ours[1]["p50_us"],
         "http_p99_us": ours[1]["p99_us"],
         "http_errors": sum(each["errors"] for each in ours.values()),
     }
-    return values, ours[MOST]["requests_per_s"] / bare[MOST]["requests_per_s"]
+    return values, ours[MAX_CONNECTIONS]["requests_per_s"] / bare[MAX_CONNECTIONS]["requests_per_s"]

@@ -23,9 +23,9 @@ from tondo.app.cluster.service.ports import free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.examples.bench.arms import nothing
-from tondo.examples.bench.load import MOST, Target, build_client, closed_loops
-from tondo.examples.bench.processes import HOST, running
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.load import MAX_CONNECTIONS, Target, build_client, closed_loops
+from tondo.examples.bench.processes import HOST, run_server
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.examples.bench.synthetic_replicas import replica
 from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -37,7 +37,7 @@ from tondo.training.canvas import CanvasModel, Spine, TimeSplit
 from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
 from tondo.training.progress import silent
 from tondo.training.steps import RunContext
-from tondo.training.trainers.own_code import packed_code
+from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.xgboost import LocalTrainer
 
@@ -49,12 +49,12 @@ _PLACES = ("north", "south", "east", "west")
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Benchmarks the pipeline and the class; ``size`` is the number of training rows."""
-    count = checked_size(size, _ROWS, 1_000, "rows")
+    count = resolve_size(size, _ROWS, 1_000, "rows")
     with TemporaryDirectory(prefix="tondo-bench-") as scratch:
         folder = Path(scratch)
         dataset = _dataset(folder / "rows.parquet", count)
         pipeline = _pipeline()
-        models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _nothing(dataset)}
+        models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _noop_model(dataset)}
         _install(folder / "home", dataset, models)
         client, rows = build_client(folder), _requests(dataset)
         bodies = [orjson.dumps({"request": row}) for row in rows]
@@ -65,18 +65,18 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 )
                 for name in models
             }
-        theirs = _own_server(client, folder / "pipeline.joblib", pipeline, rows)
+        theirs = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
         mlserver = _mlserver(client, python, folder / "mlserver") if python else None
     p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
-    throughput = {name: loops[MOST]["requests_per_s"] for name, loops in ours.items()}
+    throughput = {name: loops[MAX_CONNECTIONS]["requests_per_s"] for name, loops in ours.items()}
     return report(
         "pipelines",
         seed=SEED,
         baseline="the same pipeline in FastAPI with joblib, and the same class in MLServer",
         values={
             "pipeline_requests_per_s": throughput["pipeline"],
-            "fastapi_requests_per_s": theirs[MOST]["requests_per_s"],
+            "fastapi_requests_per_s": theirs[MAX_CONNECTIONS]["requests_per_s"],
             "class_requests_per_s": throughput["nothing"],
             "mlserver_requests_per_s": mlserver,
             "pipeline_p50_ms": round(p50_ms["pipeline"], 3),
@@ -85,7 +85,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "errors": sum(loop["errors"] for loops in ours.values() for loop in loops.values()),
         },
         ratios={
-            "pipeline_vs_fastapi": throughput["pipeline"] / theirs[MOST]["requests_per_s"],
+            "pipeline_vs_fastapi": throughput["pipeline"]
+            / theirs[MAX_CONNECTIONS]["requests_per_s"],
             "class_vs_mlserver": throughput["nothing"] / mlserver if mlserver else None,
         },
         packages=("scikit-learn", "onnxruntime", "fastapi"),
@@ -97,10 +98,10 @@ def _model(ends: Sequence[int]) -> CanvasModel:
     return CanvasModel("bench.asked", "asked", spine, TimeSplit(*pairwise(ends)))
 
 
-def _nothing(dataset: Dataset) -> FittedModel:
+def _noop_model(dataset: Dataset) -> FittedModel:
     limits = {"memory": 2_000_000_000, "time_limit": MINUTE, "requirements": []}
     spec = {"class": "nothing:Nothing", "paths": ["."], **limits}
-    return packed_code(spec, dataset, {"nothing.py": Path(nothing.__file__)}, {})
+    return pack_code(spec, dataset, {"nothing.py": Path(nothing.__file__)}, {})
 
 
 def _plan() -> ServicePlan:
@@ -164,7 +165,7 @@ def _requests(dataset: Dataset) -> list[dict[str, Any]]:
     return rows
 
 
-def _own_server(
+def _measure_fastapi(
     client: Path, file: Path, pipeline: Any, rows: list[dict[str, Any]]
 ) -> dict[int, Json]:
     """Benchmarks the pipeline in FastAPI, sending its input columns by name."""
@@ -175,7 +176,7 @@ def _own_server(
     port = free_port()
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.own_server", str(file), str(port)]
-    with running(command, f"{url}/docs"):
+    with run_server(command, f"{url}/docs"):
         return closed_loops(client, Target(f"{url}/predict", bodies), _SECONDS)
 
 
@@ -194,6 +195,6 @@ def _mlserver(client: Path, python: str, folder: Path) -> float:
     url = f"http://{HOST}:{ports['http_port']}/v2"
     target = Target(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})])
     command = [str(Path(python).with_name("mlserver")), "start", str(folder)]
-    with running(command, f"{url}/health/ready", PYTHONPATH=str(folder)):
+    with run_server(command, f"{url}/health/ready", PYTHONPATH=str(folder)):
         loops = closed_loops(client, target, _SECONDS)
-    return float(loops[MOST]["requests_per_s"])
+    return float(loops[MAX_CONNECTIONS]["requests_per_s"])

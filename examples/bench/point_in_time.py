@@ -18,8 +18,8 @@ import pyarrow.parquet as pq
 
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.flights_join import join_flights
-from tondo.examples.bench.processes import finished
-from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
+from tondo.examples.bench.processes import run_engine
+from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
 from tondo.examples.bench.synthetic_events import (
     COLUMNS,
     SEED,
@@ -34,7 +34,7 @@ EVENTS = 10_000_000
 """The event count. Spines have a fifth as many rows (latest values) or a tenth (windows)."""
 _FEW, _MANY = 10, 100
 """Events per key. Feast joins every row with all earlier events of its key, so it gets few."""
-_DIGITS = 1e-12
+_TOLERANCE = 1e-12
 _TIES = 1e-4
 """The fraction of rows whose latest values may differ: SQL does not order simultaneous events."""
 _FEAST = Path(__file__).parent / "arms" / "feast_join.py"
@@ -50,7 +50,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The Feast ratios are null unless ``bench.feast_python`` is set. Raises BadInput
     below 1,000 events, Unavailable if an engine fails.
     """
-    events, feast_python = checked_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
+    events, feast_python = resolve_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
     flights_values, flights_ratio = join_flights()
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         small = _latest(Path(folder, "small"), events // 5, 10, feast_python)
@@ -58,7 +58,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         windowed_input = write_input(
             Path(folder, "windowed"), events, events // 10, keys=events // _MANY
         )
-        windowed = _ours_and_duckdb(windowed_input, "windowed")
+        windowed = _compare_with_duckdb(windowed_input, "windowed")
     ours = large["tondo"]
     return report(
         "point-in-time",
@@ -94,14 +94,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
 def _latest(folder: Path, events: int, share: int, feast_python: str) -> dict[str, Json]:
     """Joins the latest values of five columns, with few events per key."""
     data = write_input(folder, events, events // share, keys=events // _FEW)
-    results = _ours_and_duckdb(data, "latest", allowed=_TIES)
+    results = _compare_with_duckdb(data, "latest", allowed=_TIES)
     if feast_python:
         command = [feast_python, str(_FEAST), str(folder), str(folder / "feast.parquet")]
-        results["feast"] = finished("Feast", command)
+        results["feast"] = run_engine("Feast", command)
     return results
 
 
-def _ours_and_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> dict[str, Json]:
+def _compare_with_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> dict[str, Json]:
     """Joins with both engines and compares all values; returns the time and memory of each."""
     results, files = {}, {}
     for engine, join in {"tondo": _join, "duckdb": _join_in_sql}.items():
@@ -133,7 +133,7 @@ def _join_in_sql(data: JoinInput, task: str, out: Path) -> Json:
 
 
 def _cost(join: Callable[[], object]) -> Json:
-    cost = measured(join)[1]
+    cost = measure(join)[1]
     return {"seconds": cost.seconds, "peak_memory_bytes": cost.added_memory_bytes}
 
 
@@ -177,7 +177,7 @@ def compare(name: str, ours: Any, theirs: Any, allowed: float = 0.0) -> None:
     """Asserts that values are equal to 12 digits, except for an allowed fraction of rows."""
     left, right = (column.cast(pa.float64()).to_numpy() for column in (ours, theirs))
     scale = np.maximum(np.abs(right), 1.0)
-    same = (np.abs(left - right) <= _DIGITS * scale) | (np.isnan(left) & np.isnan(right))
+    same = (np.abs(left - right) <= _TOLERANCE * scale) | (np.isnan(left) & np.isnan(right))
     wrong = int((~same).sum())
     if wrong > allowed * len(left):
         raise AssertionError(f"{name}: {wrong} of {len(left)} values differ from DuckDB's")

@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 
 from tondo.app.errors import Unavailable
 from tondo.examples.bench.cpu import Group, cost
-from tondo.examples.bench.load import MOST, OpenLoop, Target, open_loop, saturated
+from tondo.examples.bench.load import MAX_CONNECTIONS, OpenLoop, Target, open_loop, saturate
 from tondo.examples.bench.report import Json
 from tondo.serving.capacity.busy import BUSY
 from tondo.serving.inputs.body import parse_json, read_request
@@ -58,7 +58,7 @@ _REST = "event loop, network, Ray"
 
 def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
     """The CPU microseconds of a prediction by part, at half of the maximum load."""
-    rate = saturated(client, target, 6_000, MOST)["requests_per_s"] / 2
+    rate = saturate(client, target, 6_000, MAX_CONNECTIONS)["requests_per_s"] / 2
     # The load lasts longer than the profile, which takes a moment to begin.
     load = OpenLoop(rate, round(1.3 * rate * _SECONDS))
     replicas = groups["replicas"]
@@ -70,7 +70,7 @@ def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
             profiler.wait()
         texts = [file.read_text() for file in files.values() if file.exists()]
     requests = spent.measured["requests"]
-    total, proxy = spent.us_per_answer("replicas"), spent.us_per_answer("haproxy")
+    total, proxy = spent.us_per_request("replicas"), spent.us_per_request("haproxy")
     return {
         "requests": requests,
         "errors": spent.measured["errors"],
@@ -140,7 +140,7 @@ async def _steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict
             lambda matrix: model.runtime.predict(matrix).tolist(), [*map(prepare, features)]
         ),
     }
-    handler = await _mean(lambda body: _answer(app, target, body), target.bodies)
+    handler = await _mean(lambda body: _call_handler(app, target, body), target.bodies)
     times["the rest: routing, key, log, metrics, answer"] = handler - sum(times.values())
     return {name: round(us, 1) for name, us in (times | {"handler": handler}).items()}
 
@@ -160,7 +160,7 @@ async def _mean(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
     return sum(best) / len(best) / 1_000
 
 
-def _answer(app: PredictionApp, target: Target, body: bytes) -> None:
+def _call_handler(app: PredictionApp, target: Target, body: bytes) -> None:
     headers = {
         b"host": b"localhost",
         b"authorization": f"Bearer {target.key}".encode(),

@@ -23,7 +23,7 @@ _NOT_READY = (404, 503)
 
 
 @contextmanager
-def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psutil.Process]:
+def run_server(command: Sequence[str], url: str, **variables: str) -> Iterator[psutil.Process]:
     """Runs a server and waits until ``url`` responds. Raises Unavailable on failure.
 
     The server inherits this process's environment, except for Ray and Tondo variables.
@@ -34,7 +34,7 @@ def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psut
     )
     try:
         deadline = time.monotonic() + _START_S
-        while not _answers(url):
+        while not _is_ready(url):
             if time.monotonic() > deadline or process.poll() is not None:
                 hint = f"Run its command to see why: {' '.join(command)}"
                 raise Unavailable("a benchmark server did not start", hint)
@@ -49,7 +49,7 @@ def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psut
             process.wait()
 
 
-def _answers(url: str) -> bool:
+def _is_ready(url: str) -> bool:
     """Checks whether the server is ready, even if it rejects the empty request."""
     try:
         urllib.request.urlopen(url, timeout=2).close()
@@ -60,12 +60,12 @@ def _answers(url: str) -> bool:
     return True
 
 
-def family_of(process: psutil.Process) -> list[psutil.Process]:
+def process_tree(process: psutil.Process) -> list[psutil.Process]:
     """Returns a process and all its descendants."""
     return [process, *process.children(recursive=True)]
 
 
-def finished(engine: str, command: Sequence[str]) -> Json:
+def run_engine(engine: str, command: Sequence[str]) -> Json:
     """Runs an external engine to completion and parses its last output line as JSON."""
     try:
         process = subprocess.run(command, capture_output=True, text=True)

@@ -14,18 +14,18 @@ import orjson
 import psutil
 
 from tondo.examples.bench.cpu import cost
-from tondo.examples.bench.load import OpenLoop, Target, open_loop, saturated, under_load
+from tondo.examples.bench.load import OpenLoop, Target, open_loop, saturate, under_load
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_replicas import replica, write_installation
 
-_TIMES = 10
+_OVERLOAD_FACTOR = 10
 _BATCHES = 5
 _ROUNDS = 5
 """A single stall of the machine can double the p99 of one round."""
-_LONGEST_S = 600.0
+_MAX_FLOOD_S = 600.0
 """Long enough for a flood to last until it is stopped."""
 _COUNTS = (1, 2, 4)
-_SHARE = 0.15
+_UTILIZATION = 0.15
 """Load as a fraction of capacity, so four replicas and their clients fit on two cores."""
 
 
@@ -59,17 +59,17 @@ def flood(client: Path, tiers: Tiers, requests: int) -> Json:
     Tier 1 gets single rows at random times, at half its capacity, in turn alone and while tier 4
     gets ten times the batches that it can handle.
     """
-    batches = saturated(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
-    capacity = saturated(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
-    load, rate = OpenLoop(capacity / 2, requests), _TIMES * batches
+    batches = saturate(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
+    capacity = saturate(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
+    load, rate = OpenLoop(capacity / 2, requests), _OVERLOAD_FACTOR * batches
     alone, under_flood, completed = [], [], 0
     for _ in range(_ROUNDS):
         alone.append(open_loop(client, tiers.first, load))
-        with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _LONGEST_S))) as stop:
+        with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _MAX_FLOOD_S))) as stop:
             under_flood.append(open_loop(client, tiers.first, load))
             flooded = stop()
         completed += flooded["requests"] - flooded["errors"]
-        saturated(client, tiers.fourth, 1, 1)  # the flood is over once another batch is answered
+        saturate(client, tiers.fourth, 1, 1)  # the flood is over once another batch is answered
     return {
         "tier1_requests": requests * _ROUNDS,
         "tier1_errors": sum(each["errors"] for each in (*alone, *under_flood)),
@@ -86,7 +86,7 @@ def _p99_ms(rounds: Sequence[Json]) -> float:
     return float(statistics.median(each["p99_us"] for each in rounds)) / 1_000
 
 
-def by_replicas(client: Path, folder: Path, requests: int) -> Json:
+def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
     """Measures CPU time (µs) per prediction with 1, 2 and 4 independent replicas.
 
     Each replica receives the same load.
@@ -99,14 +99,14 @@ def by_replicas(client: Path, folder: Path, requests: int) -> Json:
             urls = [stack.enter_context(replica(folder)) for _ in range(count)]
             group = psutil.Process().children(recursive=True)
             targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
-            warm = [saturated(client, each, requests // 4, 8) for each in targets]
-            load = load or OpenLoop(_SHARE * warm[0]["requests_per_s"], requests)
-            spent = cost(partial(_together, client, targets, load), {"replicas": group})
-        values[f"cpu_us_with_{count}_replicas"] = spent.us_per_answer("replicas")
+            warm = [saturate(client, each, requests // 4, 8) for each in targets]
+            load = load or OpenLoop(_UTILIZATION * warm[0]["requests_per_s"], requests)
+            spent = cost(partial(_load_all, client, targets, load), {"replicas": group})
+        values[f"cpu_us_with_{count}_replicas"] = spent.us_per_request("replicas")
     return values
 
 
-def _together(client: Path, targets: Sequence[Target], load: OpenLoop) -> Json:
+def _load_all(client: Path, targets: Sequence[Target], load: OpenLoop) -> Json:
     """Puts the same load on all targets at once; returns the total requests and errors."""
     with ThreadPoolExecutor(len(targets)) as threads:
         results = list(threads.map(lambda target: open_loop(client, target, load), targets))

@@ -22,7 +22,7 @@ Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
-class Measured:
+class ResourceUsage:
     """A task's wall-clock time, CPU time, peak memory and memory growth."""
 
     seconds: float
@@ -31,7 +31,7 @@ class Measured:
     added_memory_bytes: int
 
 
-def checked_size(size: int | None, default: int, minimum: int, unit: str = "events") -> int:
+def resolve_size(size: int | None, default: int, minimum: int, unit: str = "events") -> int:
     """Returns ``size`` or the default. Raises BadInput if it is below the minimum."""
     count = default if size is None else size
     if count < minimum:
@@ -81,11 +81,11 @@ def resident_bytes() -> int:
     return int(psutil.Process().memory_info().rss)
 
 
-def measured(
+def measure(
     work: Callable[[], Result],
     memory: Callable[[], int] = resident_bytes,
     interval_s: float = 0.02,
-) -> tuple[Result, Measured]:
+) -> tuple[Result, ResourceUsage]:
     """Runs the work once; returns its result with the time and memory.
 
     A thread calls ``memory`` regularly to find its peak.
@@ -108,7 +108,7 @@ def measured(
         stop.set()
         watcher.join()
     peak = max(peak, memory())
-    return result, Measured(seconds, cpu, peak, peak - before)
+    return result, ResourceUsage(seconds, cpu, peak, peak - before)
 
 
 def in_new_process(work: Callable[..., Result], *arguments: Any) -> Result:

@@ -17,7 +17,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.examples.bench.cpu import Group, cost
-from tondo.examples.bench.load import Target, saturated
+from tondo.examples.bench.load import Target, saturate
 from tondo.examples.bench.report import Json
 
 ROWS = 256
@@ -25,13 +25,13 @@ _TICK_S = 0.01
 _ARROW = "application/vnd.apache.arrow.stream"
 
 
-def by_format(
+def measure_formats(
     client: Path, targets: Mapping[str, Target], group: Group, requests: int = 300
 ) -> Json:
     """``rows_per_s_…`` for each format, and the number of failed requests."""
     values: Json = {"rows_errors": 0}
     for name, target in targets.items():
-        spent = cost(partial(saturated, client, target, requests, 1), {"server": group})
+        spent = cost(partial(saturate, client, target, requests, 1), {"server": group})
         errors = spent.measured["errors"]
         rows = ROWS * (spent.measured["requests"] - errors)
         values[f"rows_per_s_{name}"] = round(rows / max(spent.cpu_s["server"], _TICK_S))
@@ -39,16 +39,16 @@ def by_format(
     return values
 
 
-def repeated(rows: Sequence[Any]) -> list[Any]:
+def repeat_rows(rows: Sequence[Any]) -> list[Any]:
     """Repeats or truncates the rows to fill one request."""
     return list(islice(cycle(rows), ROWS))
 
 
-def with_features(
+def infer_targets(
     url: str, key: str, columns: Sequence[str], matrix: np.ndarray[Any, np.dtype[np.float32]]
 ) -> dict[str, Target]:
     """Builds ``/infer`` targets in three formats. NaN becomes 0, since JSON has no NaN."""
-    rows = np.nan_to_num(np.array(repeated(list(matrix)), dtype=np.float32))
+    rows = np.nan_to_num(np.array(repeat_rows(list(matrix)), dtype=np.float32))
     tensor = {"name": "features", "datatype": "FP32", "shape": list(rows.shape)}
     raw = {"parameters": {"binary_data_size": rows.nbytes}}
     head = orjson.dumps({"inputs": [tensor | raw], "parameters": {"binary_data_output": True}})
@@ -62,9 +62,9 @@ def with_features(
     }
 
 
-def with_entities(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -> dict[str, Target]:
+def predict_targets(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -> dict[str, Target]:
     """Builds ``/predict`` targets in two formats, using the first request's timestamp."""
-    rows = repeated(
+    rows = repeat_rows(
         [{"entities": each["entities"], "request": each.get("request", {})} for each in requests]
     )
     at = {"at": requests[0]["at"]} if "at" in requests[0] else {}

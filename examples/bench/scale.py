@@ -25,16 +25,16 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.postgres import PostgresSchema
 from tondo.app.installation.settings import StateSettings
 from tondo.examples.bench import gallery
-from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
+from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
 from tondo.examples.bench.synthetic_events import SEED, SOURCE, JoinInput, plan_of, write_input
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_place import LakePlace
+from tondo.features.offline.lake_place import LakeLocation
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
-from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.storage import open_storage
 from tondo.training.gallery.sql import SqlGallery
@@ -42,7 +42,7 @@ from tondo.training.gallery.sql import SqlGallery
 EVENTS = 10_000_000
 _PER_KEY = 10
 _WORKERS = (1, 2, 4)
-_KEPT = (10, 1_000)
+_SNAPSHOT_COUNTS = (10, 1_000)
 _LANDINGS = 10
 _TABLE = TableSpec("lake.landed", pa.schema([("k", pa.string())]), "k", 4, ("k",))
 _OBJECT_STORE_BYTES = 200_000_000
@@ -54,18 +54,21 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     Raises BadInput below 10,000 events, Unavailable if a process fails.
     """
-    events, settings = checked_size(size, EVENTS, 10_000), platform.settings
+    events, settings = resolve_size(size, EVENTS, 10_000), platform.settings
     counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
     servers: Json = {}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         many, few = (_input(Path(folder, str(count)), count) for count in (events, events // 10))
-        by_workers = {count: in_new_process(_on_workers, many, count) for count in counts}
-        tenth = in_new_process(_on_workers, few, counts[-1])
+        by_workers = {count: in_new_process(_measure_on_ray, many, count) for count in counts}
+        tenth = in_new_process(_measure_on_ray, few, counts[-1])
         if settings.storage.url:
-            servers |= _joined_from_storage(settings.storage.url, few)
+            servers |= _time_storage_join(settings.storage.url, few)
         if settings.state.url:
             servers |= _registry_on_server(settings.state)
-        landings = _landings(Path(folder, "lake"), max(_KEPT[0] + 1, _KEPT[1] * events // EVENTS))
+        landings = _landings(
+            Path(folder, "lake"),
+            max(_SNAPSHOT_COUNTS[0] + 1, _SNAPSHOT_COUNTS[1] * events // EVENTS),
+        )
     serial, parallel = by_workers[1], by_workers[counts[-1]]
     ratios = {
         "landing_with_many_snapshots": landings["landing_ms_many"] / landings["landing_ms_few"],
@@ -97,12 +100,12 @@ def _input(folder: Path, events: int) -> JoinInput:
     return write_input(folder, events, events // 5, keys=events // _PER_KEY)
 
 
-def _on_workers(data: JoinInput, workers: int) -> Json:
+def _measure_on_ray(data: JoinInput, workers: int) -> Json:
     """Joins and materializes events on a local Ray cluster with ``workers`` CPUs.
 
     Returns the duration and peak worker memory of each task.
     """
-    os.environ.update(importing_tondo(os.environ) | LOOPBACK_ONLY)
+    os.environ.update(with_tondo_on_path(os.environ) | LOOPBACK_ONLY)
     import ray
 
     from tondo.features.on_ray import join_on_ray
@@ -129,7 +132,7 @@ def _on_workers(data: JoinInput, workers: int) -> Json:
     }  # fmt: skip
     values = {}
     for name, work in tasks.items():
-        cost = measured(work, _largest_worker, interval_s=0.1)[1]
+        cost = measure(work, _largest_worker, interval_s=0.1)[1]
         values[f"{name}_seconds"] = round(cost.seconds, 2)
         values[f"{name}_memory_bytes"] = cost.peak_memory_bytes
     ray.shutdown()
@@ -156,7 +159,7 @@ def _landings(folder: Path, snapshots: int) -> Json:
     for _ in range(snapshots + _LANDINGS):
         append = partial(lake.append, _TABLE.name, rows, digest=str(uuid.uuid4()))
         times.append(1_000 * _seconds(append))
-    few = slice(_KEPT[0], _KEPT[0] + _LANDINGS)
+    few = slice(_SNAPSHOT_COUNTS[0], _SNAPSHOT_COUNTS[0] + _LANDINGS)
     return {
         "snapshots_kept": snapshots,
         "landing_ms_few": round(median(times[few]), 2),
@@ -164,10 +167,10 @@ def _landings(folder: Path, snapshots: int) -> Json:
     }
 
 
-def _joined_from_storage(url: str, data: JoinInput) -> Json:
+def _time_storage_join(url: str, data: JoinInput) -> Json:
     """Times a join from local disk and from a temporary copy in object storage."""
     name, plan = f"bench-{uuid.uuid4().hex[:12]}", plan_of("latest")
-    stored = IcebergLake(LakePlace(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
+    stored = IcebergLake(LakeLocation(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
     times: dict[str, list[float]] = {"disk": [], "storage": []}
     try:
         ingest(stored, SOURCE, [data.events])

@@ -28,21 +28,21 @@ from tondo.examples.bench.arms.replica import NoExporter
 from tondo.examples.bench.cpu import Group, cost, serving_processes
 from tondo.examples.bench.deployed import deployed_target, running_cluster
 from tondo.examples.bench.load import (
-    MOST,
+    MAX_CONNECTIONS,
     SEED,
     OpenLoop,
     Target,
     build_client,
     closed_loops,
     open_loop,
-    saturated,
+    saturate,
 )
 from tondo.examples.bench.models import measure_models
 from tondo.examples.bench.prediction_parts import profile, steps
-from tondo.examples.bench.processes import HOST, family_of, running
-from tondo.examples.bench.replica_load import by_replicas, flood, two_tiers
-from tondo.examples.bench.report import Json, checked_size, environment, in_new_process, report
-from tondo.examples.bench.rows import by_format, repeated, with_entities, with_features
+from tondo.examples.bench.processes import HOST, process_tree, run_server
+from tondo.examples.bench.replica_load import flood, measure_replica_scaling, two_tiers
+from tondo.examples.bench.report import Json, environment, in_new_process, report, resolve_size
+from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets, repeat_rows
 from tondo.examples.demo.stage import FAMILY
 from tondo.serving.models.desired import load_state
 from tondo.training.package import Package, input_names, load_package
@@ -61,7 +61,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     ``size`` is the number of requests in the open loop; the other long parts shrink with it. Raises
     BadInput if it is too small.
     """
-    requests = checked_size(size, REQUESTS, 1_000, "requests")
+    requests = resolve_size(size, REQUESTS, 1_000, "requests")
     scale = min(1.0, requests / REQUESTS)
     p99_requests = max(2_000, round(scale * 5_000))
     cluster = running_cluster(platform)
@@ -72,17 +72,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
         baselines = _baselines(package, folder, platform.settings.bench.mlserver_python)
         loops, values = {"ours": closed_loops(client, ours, _SECONDS)}, Json()
         for name, baseline in baselines.items():
-            with running(baseline.command, baseline.ready) as process:
+            with run_server(baseline.command, baseline.ready) as process:
                 loops[name] = closed_loops(client, baseline.target, _SECONDS)
-                values |= _loaded(client, name, baseline.target, process, loops[name])
+                values |= _measure_baseline(client, name, baseline.target, process, loops[name])
         groups = serving_processes(cluster)  # look up late: route changes restart HAProxy
-        values |= sustained(client, ours, groups, requests)
+        values |= measure_sustained_load(client, ours, groups, requests)
         sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(sizes)
-        values |= by_format(client, _targets_of_rows(package, ours), groups["replicas"])
+        values |= measure_formats(client, _batch_targets(package, ours), groups["replicas"])
         with two_tiers(folder / "tiers", _BATCH) as tiers:
             values |= flood(client, tiers, p99_requests)
-        values |= by_replicas(client, folder / "counts", p99_requests)
+        values |= measure_replica_scaling(client, folder / "counts", p99_requests)
     many = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
     our_runs = loops["ours"].values()
     return report(
@@ -178,35 +178,37 @@ def _mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _
     )
 
 
-def _loaded(
+def _measure_baseline(
     client: Path, name: str, target: Target, process: psutil.Process, loops: Mapping[int, Json]
 ) -> Json:
     """The CPU time and the tail latencies of a baseline under load."""
-    requests = round(loops[MOST]["requests_per_s"] * _SECONDS)
-    load = sustained(client, target, {"server": family_of(process)}, requests, part=1)
+    requests = round(loops[MAX_CONNECTIONS]["requests_per_s"] * _SECONDS)
+    load = measure_sustained_load(
+        client, target, {"server": process_tree(process)}, requests, part=1
+    )
     figures = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
     values = {f"{name}_{figure}": load[figure] for figure in figures}
     if name == "bare":
         (body,) = target.bodies
-        rows = orjson.dumps({"features": repeated([orjson.loads(body)["features"]])})
-        large = by_format(client, {name: Target(target.url, [rows])}, [process])
+        rows = orjson.dumps({"features": repeat_rows([orjson.loads(body)["features"]])})
+        large = measure_formats(client, {name: Target(target.url, [rows])}, [process])
         values["rows_per_s_bare"] = large["rows_per_s_bare"]
     return values
 
 
-def sustained(
+def measure_sustained_load(
     client: Path, target: Target, groups: Mapping[str, Group], requests: int, part: int = 20
 ) -> Json:
     """Saturates the target with one in ``part`` requests, then sends all at half that rate.
 
     ``groups`` holds the server's processes.
     """
-    full = cost(lambda: saturated(client, target, requests // part, MOST), groups)
+    full = cost(lambda: saturate(client, target, requests // part, MAX_CONNECTIONS), groups)
     rate = full.measured["requests_per_s"] / 2
     stolen = _stolen_s()
     half = open_loop(client, target, OpenLoop(rate, requests))
     stolen = _stolen_s() - stolen
-    used = {name: full.us_per_answer(name) for name in groups}
+    used = {name: full.us_per_request(name) for name in groups}
     return {
         "open_loop_requests": half["requests"],
         "open_loop_errors": half["errors"],
@@ -234,20 +236,21 @@ def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
         "p50_vs_bare": ours[1]["p50_us"] / bare[1]["p50_us"],
         "p99_vs_bare": ours[1]["p99_us"] / bare[1]["p99_us"],
         **{
-            f"throughput_vs_{name}": ours[MOST]["requests_per_s"] / baseline[MOST]["requests_per_s"]
+            f"throughput_vs_{name}": ours[MAX_CONNECTIONS]["requests_per_s"]
+            / baseline[MAX_CONNECTIONS]["requests_per_s"]
             for name, baseline in loops.items()
             if name != "ours"
         },
     }
 
 
-def _targets_of_rows(package: Package, ours: Target) -> dict[str, Target]:
+def _batch_targets(package: Package, ours: Target) -> dict[str, Target]:
     """A request with many rows in every format."""
     columns = list(input_names(package.manifest.columns))
     matrix: Any = package.prepare_table(package.samples())
     url = ours.url.replace("/v1/", "/v2/").replace("/predict", "/infer")
     requests = [orjson.loads(body) for body in ours.bodies]
-    return with_features(url, ours.key, columns, matrix) | with_entities(
+    return infer_targets(url, ours.key, columns, matrix) | predict_targets(
         ours.url, ours.key, requests
     )
 

@@ -30,11 +30,11 @@ import pyarrow as pa
 
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform, kafka_log
-from tondo.examples.bench.report import Json, Measured, checked_size, measured, report
+from tondo.examples.bench.report import Json, ResourceUsage, measure, report, resolve_size
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
 from tondo.examples.bench.synthetic_topic import Messages, PaymentsRegistry, encoders
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.shares import shares
+from tondo.features.batch.shares import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.memory import MemoryLake
@@ -43,15 +43,15 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
-from tondo.features.stream.generation import Generation, Progress, space_of
-from tondo.features.stream.landing import ALLOCATIONS, BLOCK
+from tondo.features.stream.generation import Generation, GenerationProgress, space_of
+from tondo.features.stream.landing import BLOCK, GC_THRESHOLD
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.pace import SETTLING, Pace
+from tondo.features.stream.pace import JOIN_DELAY, FlushThrottle
 from tondo.features.stream.processor import StreamProcessor
-from tondo.features.stream.topics.conversion import Conversion
+from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.system.clock import SystemClock
 
 EVENTS = 200_000
@@ -64,12 +64,12 @@ OpenLog = Callable[[], Any]
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs all parts; ``size`` is the number of events. Raises BadInput below 1,000."""
-    events = checked_size(size, EVENTS, 1_000)
+    events = resolve_size(size, EVENTS, 1_000)
     payments = Payments(SystemClock(), min(ENTITIES, events // 10))
     with tempfile.TemporaryDirectory() as folder, ExitStack() as opened:
         root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
         log_kind, log, open_log = opened.enter_context(_log(platform, root))
-        worker = Worker(root / "json", log, payments, pause_s)
+        worker = BenchWorker(root / "json", log, payments, pause_s)
         from_json = worker.catch_up(payments.rows(events))
         topics = {
             name: worker.follow(payments.rows(events), name, open_log).seconds
@@ -79,7 +79,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         cells, state = worker.sizes()
         worker.close()
         from_arrow = _arrow(root / "arrow", payments, events, pause_s)
-        bare, avro_s = _bare(payments.rows(events)), topics.get("avro")
+        bare, avro_s = _measure_baseline(payments.rows(events)), topics.get("avro")
     return report(
         "stream",
         seed=SEED,
@@ -112,14 +112,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class JoinedSourceData:
     """The lake and event log of a joined source."""
 
     lake: MemoryLake
     log: EventLog
 
 
-class Worker:
+class BenchWorker:
     """Drives one partition's stream processor the way its Ray actor does."""
 
     def __init__(
@@ -129,13 +129,13 @@ class Worker:
         payments: Payments,
         pause_s: float,
         view: FeatureView = VIEW,
-        joined: Joined | None = None,
+        joined: JoinedSourceData | None = None,
     ) -> None:
         self._log, self._store = log, _store(folder / "online", payments.version(view))
         self._pause_s, self._thresholds = pause_s, gc.get_threshold()
-        gc.set_threshold(ALLOCATIONS)
+        gc.set_threshold(GC_THRESHOLD)
         self._checkpoint = Checkpoint(folder / "checkpoint")
-        self._settling_us = 0 if joined is None else SETTLING
+        self._settling_us = 0 if joined is None else JOIN_DELAY
         self._processor = StreamProcessor(
             view.source, [view], 0, log=log, checkpoint=self._checkpoint, store=self._store,
             lake=MemoryLake() if joined is None else joined.lake,
@@ -143,13 +143,13 @@ class Worker:
         )  # fmt: skip
         self.catch_up(payments.history())
 
-    def catch_up(self, rows: Rows) -> Measured:
+    def catch_up(self, rows: Rows) -> ResourceUsage:
         """Appends rows, then measures the time until all are online."""
         for start in range(0, len(rows), BLOCK):
             self._log.append(0, rows[start : start + BLOCK])
-        return measured(self._read_all)[1]
+        return measure(self._read_all)[1]
 
-    def follow(self, rows: Rows, format: str, open_log: OpenLog) -> Measured:
+    def follow(self, rows: Rows, format: str, open_log: OpenLog) -> ResourceUsage:
         """The time until the messages of a topic are online, while another process copies them."""
         log: Any = self._log
         end, context = log.end(0) + len(rows), get_context("spawn")
@@ -164,7 +164,7 @@ class Worker:
                 self._read_all()
                 time.sleep(0.001)
 
-        result = measured(read)[1]
+        result = measure(read)[1]
         copier.join()
         if copier.exitcode:
             raise Unavailable("the process that copies the topic failed", "See its error above.")
@@ -185,7 +185,7 @@ class Worker:
                 appended.append((self._log.append(0, batch), due))
 
         threading.Thread(target=produce, daemon=True).start()
-        delays_ms, pace = list[float](), Pace(self._pause_s / 2)
+        delays_ms, pace = list[float](), FlushThrottle(self._pause_s / 2)
         while len(delays_ms) < batches:
             before = SystemClock().now() - self._settling_us
             is_behind = self._processor.step(before=before) > 0
@@ -213,7 +213,7 @@ class Worker:
         gc.set_threshold(*self._thresholds)
 
     def _read_all(self) -> None:
-        is_behind, pace = True, Pace(self._pause_s / 2)
+        is_behind, pace = True, FlushThrottle(self._pause_s / 2)
         while is_behind:
             is_behind = self._processor.step() > 0
             if pace.is_due(is_behind):
@@ -223,11 +223,11 @@ class Worker:
 def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
     """Copies the rows as messages, as a worker's TopicCopier does."""
     messages, log = Messages(rows, encoders()[format]), open_log()
-    conversion = Conversion(TOPIC, decoder(PaymentsRegistry()))
+    conversion = MessageConverter(TOPIC, decoder(PaymentsRegistry()))
     conversion(Messages(rows[:1], encoders()[format]).read(1, 0))  # imports what it needs
     log.append(0, rows[:1])  # hides the position of an earlier run
-    history = History(TOPIC, 0, MemoryLake(), SystemClock())
-    gc.set_threshold(ALLOCATIONS)
+    history = TopicHistory(TOPIC, 0, MemoryLake(), SystemClock())
+    gc.set_threshold(GC_THRESHOLD)
     with closing(TopicFeed(log, 0, messages, conversion, history)) as feed:
         feed.settle()  # indexes the existing log, which a copier does only when it starts
         ready.wait()
@@ -235,17 +235,17 @@ def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
             feed.step()
 
 
-def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> Measured:
+def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> ResourceUsage:
     """Processes columns into stored cells and states, block by block."""
     version, algebra = payments.version(), ViewAlgebra(VIEW)
     store = _store(folder / "online", version)
     with Checkpoint(folder / "checkpoint") as checkpoint:
-        generation = Generation(Progress(version, None, version.cut), algebra, checkpoint)
+        generation = Generation(GenerationProgress(version, None, version.cut), algebra, checkpoint)
 
         def process(blocks: list[pa.Table], start: int) -> None:
-            pace, last = Pace(pause_s / 2), start + len(blocks) - 1
+            pace, last = FlushThrottle(pause_s / 2), start + len(blocks) - 1
             for offset, block in enumerate(blocks, start):
-                generation.add(shares(algebra, block), block)
+                generation.add(tile_updates(algebra, block), block)
                 if not pace.is_due(is_behind=offset < last):
                     continue
                 cells, changes = generation.settled()
@@ -256,7 +256,7 @@ def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> Mea
         before = _blocks(payments.history())
         process(before, 1)
         blocks = _blocks(payments.rows(events))
-        return measured(lambda: process(blocks, len(before) + 1))[1]
+        return measure(lambda: process(blocks, len(before) + 1))[1]
 
 
 def _blocks(rows: Rows) -> list[pa.Table]:
@@ -266,7 +266,7 @@ def _blocks(rows: Rows) -> list[pa.Table]:
     return [table.slice(start, BLOCK) for start in range(0, table.num_rows, BLOCK)]
 
 
-def _bare(rows: Rows) -> Measured:
+def _measure_baseline(rows: Rows) -> ResourceUsage:
     """Times the baseline: a plain loop with five running aggregates per card."""
     messages = [orjson.dumps(row) for row in rows]
     cards: dict[str, tuple[int, float, float, float, float]] = {}
@@ -279,7 +279,7 @@ def _bare(rows: Rows) -> Measured:
             number, sum_ = number + 1, sum_ + amount
             cards[row["card"]] = number, sum_, sum_ / number, max(peak, amount), amount
 
-    return measured(loop)[1]
+    return measure(loop)[1]
 
 
 def _store(folder: Path, version: Version) -> LmdbStore:

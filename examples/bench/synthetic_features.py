@@ -18,7 +18,7 @@ from tondo.examples.demo.stage import PROJECT, SERVICE
 from tondo.features import Aggregation, FeatureService, FeatureView, Source, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.shares import shares
+from tondo.features.batch.shares import tile_updates
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.materialize import view_id
@@ -27,10 +27,10 @@ from tondo.features.online.tail_cells import tail_cells
 from tondo.features.values.dtypes import to_arrow
 
 _DAYS, _HEAD_HOURS = 8, 6
-_HEARD = 3_600_000_000
+_HEARTBEAT_LEAD_US = 3_600_000_000
 """How far ahead to date heartbeats (µs), so idle streams are not treated as failed."""
 _WINDOWS_H = (1, 3, 24, 72, 168)
-_ABOVE = (0.0, 10.0, 20.0, 40.0, 80.0)
+_THRESHOLDS = (0.0, 10.0, 20.0, 40.0, 80.0)
 _ENTITIES = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 1_000}
 
 
@@ -48,7 +48,7 @@ def fifty_plan() -> ServicePlan:
     for name, aggregation in AGGREGATIONS.items():
         features |= {f"{name}_{width}h": aggregation.over(hours(width)) for width in _WINDOWS_H}
         features |= {
-            f"{name}_above_{limit:.0f}": aggregation.where(amount > limit) for limit in _ABOVE
+            f"{name}_above_{limit:.0f}": aggregation.where(amount > limit) for limit in _THRESHOLDS
         }
     view = FeatureView("fifty", entity=VIEW.entity, source=SOURCE, features=features)
     return resolve(Library.from_definitions([view, FeatureService("fifty", [view])]), "fifty")
@@ -64,7 +64,7 @@ def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
         version = Version(view_id(view), 1, cut, 1)
         total += store.write_tail(version, tail_cells(view, table.filter(pa.array(before)), cut))
         cells = list(head_cells(view, table.filter(pa.array(~before))))
-        store.write_head(version, 0, cells, Head(events, now - 1, now + _HEARD))
+        store.write_head(version, 0, cells, Head(events, now - 1, now + _HEARTBEAT_LEAD_US))
         store.publish(version)
         total += len(cells)
     return total
@@ -104,7 +104,7 @@ def _names(random: np.random.Generator, name: str, size: int) -> list[str]:
 def head_cells(view: FeatureView, events: pa.Table) -> Iterator[Cell]:
     """The cells of a head that has read these events."""
     algebra = ViewAlgebra(view)
-    partials = shares(algebra, events)
+    partials = tile_updates(algebra, events)
     states = {key: EntityState(algebra.slots) for key in sorted(partials.touched)}
     partials.add_to(states)
     for key, state in states.items():

@@ -13,7 +13,7 @@ import xgboost
 
 from tondo.app.cluster.service.ports import free_port
 from tondo.app.installation.home import Home
-from tondo.examples.bench.processes import HOST, running
+from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.lmdb import LmdbStore
@@ -60,7 +60,7 @@ def replica(folder: Path, *prefix: str) -> Iterator[str]:
     command = [*prefix, sys.executable, "-m", "tondo.examples.bench.arms.replica", str(port)]
     url = f"http://{HOST}:{port}"
     ready = f"{url}/v2/health/ready"
-    with running(command, ready, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off"):
+    with run_server(command, ready, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off"):
         yield url
 
 

@@ -12,7 +12,7 @@ import orjson
 
 from tondo.examples.bench.synthetic_payments import Rows
 from tondo.features.stream.topics.conversion import Message
-from tondo.features.stream.topics.feed import Reader
+from tondo.features.stream.topics.feed import FeedReader
 from tondo.features.stream.topics.registry import Registry, Schema
 
 Encode = Callable[[dict[str, Any]], bytes]
@@ -48,7 +48,7 @@ class PaymentsRegistry(Registry):
         return Schema("AVRO", orjson.dumps(_SCHEMA).decode(), {})
 
 
-class Messages(Reader):
+class Messages(FeedReader):
     """An in-memory topic reader that starts after the topic's history."""
 
     def __init__(self, rows: Rows, encode: Encode) -> None:

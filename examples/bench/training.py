@@ -20,7 +20,7 @@ import xgboost
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.report import Json, report, resolve_size
 from tondo.examples.bench.training_loops import compare_network, compare_search, compare_slow_search
 from tondo.examples.demo.plain import fit, read_matrices
 from tondo.features.system.extras import is_missing
@@ -30,7 +30,7 @@ from tondo.training.trainers.port import Trainer, TrainingJob
 SEED = 2013
 ROWS, SEARCH_ROWS = 200_000, 10_000
 _COLUMNS = 28
-_ROUNDS, _STRETCH = 240, 20
+_ROUNDS, _REPORT_EVERY = 240, 20
 _PARAMETERS = {"objective": "binary:logistic", "max_depth": 6, "learning_rate": 0.1}
 
 
@@ -39,7 +39,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     Raises Unavailable if the platform is not up, BadInput below 1,000 rows.
     """
-    rows, cluster = checked_size(size, ROWS, 1_000, "rows"), platform.cluster()
+    rows, cluster = resolve_size(size, ROWS, 1_000, "rows"), platform.cluster()
     if cluster is None:
         raise Unavailable("Ray Train needs the platform", "Run tondo up.")
     from tondo.training.on_ray import RayTrainer
@@ -51,10 +51,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(dir=root) as scratch:
         folder = Path(scratch)
         job, runs = _job(folder, rows), folder / "runs"
-        ours, plain = _timed_fit(RayTrainer(runs), job), _timed_plain_fit(job)
+        ours, plain = _time_fit(RayTrainer(runs), job), _time_plain_fit(job)
         # One worker with both cores, and two with one each.
-        both = _timed_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
-        two = _timed_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
+        both = _time_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
+        two = _time_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
         values = {
             "overhead_s": round(ours.seconds - plain.seconds, 3),
             "ray_s": round(ours.seconds, 3),
@@ -108,7 +108,7 @@ def _job(folder: Path, rows: int) -> TrainingJob:
         parameters=_PARAMETERS,
         rounds=_ROUNDS,
         early_stopping=0,
-        report_every=_STRETCH,
+        report_every=_REPORT_EVERY,
         seed=SEED,
         metric="auc",
     )
@@ -151,13 +151,13 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
         return _Duration(seconds, (last - first) / (after - before))
 
 
-def _timed_fit(trainer: Trainer, job: TrainingJob) -> _Duration:
+def _time_fit(trainer: Trainer, job: TrainingJob) -> _Duration:
     watch = _Stopwatch()
     trainer.fit(job, lambda progress: watch.note(progress.done))
     return watch.stop()
 
 
-def _timed_plain_fit(job: TrainingJob) -> _Duration:
+def _time_plain_fit(job: TrainingJob) -> _Duration:
     watch = _Stopwatch()
     fixed = {"nthread": job.threads, "seed": job.seed, "eval_metric": job.metric}
     matrices = read_matrices(job.train, job.validate, job.threads)

@@ -19,10 +19,10 @@ from tondo.training.progress import Report, silent
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, Workers, search
-from tondo.training.tuning.search import Plan
+from tondo.training.tuning.search import SearchPlan
 from tondo.training.tuning.space import read_space
 
-_EPOCHS, _TURNS = 5, 3
+_EPOCHS, _REPEATS = 5, 3
 _TRIALS, _ROUNDS = 50, 40
 _SLOW_TRIALS, _SLOW_S = 20, 10.0
 _RANGES = {"max_depth": "2..8", "learning_rate": "0.01..0.3:log", "subsample": "0.5..1.0"}
@@ -39,7 +39,7 @@ def compare_network(job: TrainingJob) -> tuple[int, int]:
     rows = _EPOCHS * len(read_split(job.train)[1])
     _plain_network(replace(job, rounds=1))  # the first steps of a process load half of PyTorch
     ours = plain = 0.0
-    for _ in range(_TURNS):
+    for _ in range(_REPEATS):
         started = time.perf_counter()
         TorchTrainer().fit(job, silent)
         fitted = time.perf_counter()
@@ -87,7 +87,7 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
     job = replace(job, rounds=_ROUNDS)
     ports = Ports(LocalTrainer(), SystemClock(), silent)
     started = time.perf_counter()
-    search(Plan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
+    search(SearchPlan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
     searched = time.perf_counter()
     _plain_search(job)
     plain = time.perf_counter() - searched
@@ -98,7 +98,7 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
     }
 
 
-class _Slow(LocalTrainer):
+class _SlowTrainer(LocalTrainer):
     """A trainer that sleeps for ten seconds before each training run."""
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
@@ -113,9 +113,9 @@ def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
     """
     job = replace(job, rounds=_ROUNDS)
     workers = Workers(PlacementGroupFactory([{"CPU": 1}]))
-    ports = Ports(_Slow(), SystemClock(), silent, lambda seconds: workers)
+    ports = Ports(_SlowTrainer(), SystemClock(), silent, lambda seconds: workers)
     started = time.perf_counter()
-    search(Plan(read_space(_RANGES)[0], job.metric, _SLOW_TRIALS), job, folder, ports)
+    search(SearchPlan(read_space(_RANGES)[0], job.metric, _SLOW_TRIALS), job, folder, ports)
     return {
         "slow_search_s": round(time.perf_counter() - started, 3),
         "plain_slow_search_s": _SLOW_TRIALS * _SLOW_S,

@@ -16,11 +16,11 @@ import pyarrow.parquet as pq
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import (
     Json,
-    Measured,
-    checked_size,
+    ResourceUsage,
     in_new_process,
-    measured,
+    measure,
     report,
+    resolve_size,
 )
 from tondo.features import Entity, FeatureView, Library, Source, col, days, resolve
 from tondo.features.language import aggregations
@@ -55,7 +55,7 @@ VIEW = FeatureView(
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Joins and materializes ``size`` events. Raises BadInput below 100."""
-    events = checked_size(size, EVENTS, 100)
+    events = resolve_size(size, EVENTS, 100)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
         folder = Path(name)
         _write_input(folder, events)
@@ -86,12 +86,12 @@ def _write_input(folder: Path, events: int) -> None:
     ingest(IcebergLake(folder / "lake"), SOURCE, [folder / "events.parquet"])
 
 
-def _join(folder: Path) -> Measured:
+def _join(folder: Path) -> ResourceUsage:
     plan, lake = resolve(Library.from_definitions([VIEW]), "wide:*"), IcebergLake(folder / "lake")
     spine, out = folder / "spine.parquet", folder / "joined.parquet"
-    return measured(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
+    return measure(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
 
 
-def _materialize(folder: Path) -> Measured:
+def _materialize(folder: Path) -> ResourceUsage:
     lake, store = IcebergLake(folder / "lake"), LmdbStore(folder / "online")
-    return measured(lambda: materialize(VIEW, lake, store, _END, now=_END))[1]
+    return measure(lambda: materialize(VIEW, lake, store, _END, now=_END))[1]

@@ -14,13 +14,13 @@ from tempfile import TemporaryDirectory
 import orjson
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.event_intake import EventIntake
-from tondo.app.times import written
-from tondo.examples.bench.models import SHARE, ManyModels
-from tondo.examples.bench.report import Json, checked_size, measured, report
+from tondo.app.times import format_time
+from tondo.examples.bench.models import OVERCOMMIT, ManyModels
+from tondo.examples.bench.report import Json, measure, report, resolve_size
 from tondo.examples.bench.synthetic_features import flights_plan, request_rows
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, Payments
 from tondo.features.offline.iceberg import IcebergLake
@@ -28,11 +28,11 @@ from tondo.features.system.clock import SystemClock
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 
-COUNT, TOGETHER = 50_000, 100
+COUNT, BATCH_SIZE = 50_000, 100
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class WriteCost:
     """The CPU time (µs) and storage (bytes) per record written."""
 
     cpu_us: float
@@ -41,10 +41,12 @@ class Written:
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Writes ``size`` events and as many predictions. Raises BadInput below 1,000."""
-    count = checked_size(size, COUNT, 1_000)
+    count = resolve_size(size, COUNT, 1_000)
     with TemporaryDirectory(prefix="tondo-bench-") as folder:
-        events = _events(_installed(platform, Path(folder) / "home"), count)
-        alone = _events(_installed(platform, Path(folder) / "alone"), count // TOGETHER, 1)
+        events = _events(_create_installation(platform, Path(folder) / "home"), count)
+        alone = _events(
+            _create_installation(platform, Path(folder) / "alone"), count // BATCH_SIZE, 1
+        )
         predictions = _predictions(Path(folder), count)
     return report(
         "writers",
@@ -64,30 +66,30 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _installed(platform: Platform, home: Path) -> Platform:
+def _create_installation(platform: Platform, home: Path) -> Platform:
     """A temporary installation with one streamed source and an embedded log."""
     stream = platform.settings.stream.model_copy(update={"log": "embedded"})
     settings = platform.settings.model_copy(update={"home": home, "stream": stream})
     installation = Platform(settings)
     with installation.catalog_writer("tondo bench") as catalog:
-        catalog.write([Put(of_definition(SOURCE), 0)])
+        catalog.write([Put(resource_from_definition(SOURCE), 0)])
     return installation
 
 
-def _events(platform: Platform, count: int, batch_size: int = TOGETHER) -> Written:
-    payments = Payments(SystemClock(), TOGETHER).rows(count)
-    rows = [row | {"at": written(row["at"])} for row in payments]
+def _events(platform: Platform, count: int, batch_size: int = BATCH_SIZE) -> WriteCost:
+    payments = Payments(SystemClock(), BATCH_SIZE).rows(count)
+    rows = [row | {"at": format_time(row["at"])} for row in payments]
     bodies = [orjson.dumps(rows[at : at + batch_size]) for at in range(0, count, batch_size)]
     intake = EventIntake(platform)
     intake.push(SOURCE.name, bodies[0], lines=False)
-    cost = measured(lambda: [intake.push(SOURCE.name, body, lines=False) for body in bodies])[1]
+    cost = measure(lambda: [intake.push(SOURCE.name, body, lines=False) for body in bodies])[1]
     size = sum(file.stat().st_size for file in platform.home.log.rglob("*") if file.is_file())
-    return Written(1e6 * cost.cpu_s / count, size / (count + batch_size))
+    return WriteCost(1e6 * cost.cpu_s / count, size / (count + batch_size))
 
 
-def _predictions(folder: Path, count: int) -> Written:
+def _predictions(folder: Path, count: int) -> WriteCost:
     spool, log = folder / "spool", BufferedLog(SpoolSink(folder / "spool"))
-    many = ManyModels(folder, SHARE, log)  # with memory for one of them
+    many = ManyModels(folder, OVERCOMMIT, log)  # with memory for one of them
     many.start()
     rows = request_rows(flights_plan(), count)
 
@@ -101,6 +103,6 @@ def _predictions(folder: Path, count: int) -> Written:
     lake = folder / "lake"
     lake.mkdir()
     table = LakePredictions(IcebergLake(lake, SystemClock()))
-    cost = measured(SpoolCommitter(spool, table).commit)[1]
+    cost = measure(SpoolCommitter(spool, table).commit)[1]
     size = sum(file.stat().st_size for file in lake.rglob("*.parquet"))
-    return Written(1e6 * cost.cpu_s / count, size / count)
+    return WriteCost(1e6 * cost.cpu_s / count, size / count)

@@ -2,12 +2,12 @@
 
 from typing import TYPE_CHECKING
 
-from tondo.features.system.lazy import names_of
+from tondo.features.system.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from tondo.examples.demo.report import Report, Step
     from tondo.examples.demo.steps import run_demo
 else:  # every command imports this package, and the steps take seconds to load
-    __getattr__, __dir__ = names_of(__name__, {"report": "Report Step", "steps": "run_demo"})
+    __getattr__, __dir__ = lazy_exports(__name__, {"report": "Report Step", "steps": "run_demo"})
 
 __all__ = ["Report", "Step", "run_demo"]

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 import httpx
 
 from tondo.app.installation.http import open_client
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.examples.demo.replay import first_requests
 from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import FAMILY, Period, Stage
+from tondo.examples.demo.stage import FAMILY, DemoContext, Period
 from tondo.examples.demo.traffic import Body
 from tondo.features.durations import MINUTE
 
@@ -21,7 +21,7 @@ _FAILED = "failed"
 
 
 @dataclass(frozen=True, slots=True)
-class CachesUsed(Result):
+class CacheUsage(Result):
     """The features served by each tier in each round; ``idle`` lists caches with no hits."""
 
     tiers: Mapping[str, Mapping[str, int]]
@@ -42,38 +42,40 @@ class CachesUsed(Result):
         return (*rounds, *(f"{cache} never answered" for cache in self.idle))
 
 
-def shares_caches(stage: Stage) -> bool:
+def shares_caches(stage: DemoContext) -> bool:
     """Whether the replicas have a cache in common."""
     online = stage.platform.settings.online
     return bool(online.cache_redis_url or online.cache_actors)
 
 
-def use_caches(stage: Stage, period: Period) -> CachesUsed:
+def use_caches(stage: DemoContext, period: Period) -> CacheUsage:
     """Repeats requests after the replayed period, in the last round with an empty Redis."""
     online, redis = stage.platform.settings.online, stage.platform.shared_cache()
     bodies, end = first_requests(stage, period, _REQUESTS, period.end), period.end
     with open_client(stage.platform) as client:
         tiers = {
-            "first": _asked(client, bodies, end),
-            "again": _asked(client, bodies, end),
-            "two minutes later": _asked(client, bodies, end + 2 * MINUTE),
+            "first": _count_tier_hits(client, bodies, end),
+            "again": _count_tier_hits(client, bodies, end),
+            "two minutes later": _count_tier_hits(client, bodies, end + 2 * MINUTE),
         }
         if redis is not None:
             redis.clear()
-            tiers["after four, with an empty Redis"] = _asked(client, bodies, end + 4 * MINUTE)
+            tiers["after four, with an empty Redis"] = _count_tier_hits(
+                client, bodies, end + 4 * MINUTE
+            )
     caches = {"L1": online.cache_s, "L2": redis, "cache actor": online.cache_actors}
     used = {tier for counts in tiers.values() for tier in counts}
-    return CachesUsed(tiers, [name for name, is_on in caches.items() if is_on and name not in used])
+    return CacheUsage(tiers, [name for name, is_on in caches.items() if is_on and name not in used])
 
 
-def _asked(client: httpx.Client, bodies: Sequence[Body], at: int) -> dict[str, int]:
+def _count_tier_hits(client: httpx.Client, bodies: Sequence[Body], at: int) -> dict[str, int]:
     """Sends the requests as of ``at`` (UTC µs) and counts the features served by each tier."""
     tiers = Counter[str]()
     for body in bodies:
         response = client.post(
             f"/v1/models/{FAMILY}/predict",
             params={"explain": "1"},
-            json={**body, "at": written(at)},
+            json={**body, "at": format_time(at)},
         )
         if response.status_code != 200:
             tiers[_FAILED] += 1

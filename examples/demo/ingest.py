@@ -12,14 +12,14 @@ from tondo.app.data.service.large_work import ingest_files
 from tondo.app.installation.current_user import whoami
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import PROJECT, SOURCES, Stage
+from tondo.examples.demo.stage import PROJECT, SOURCES, DemoContext
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import IngestReport
 
 
 @dataclass(frozen=True, slots=True)
-class Defined(Result):
+class ApplyStepResult(Result):
     """The number of resources in the project, and how many were new or changed."""
 
     resources: int
@@ -38,7 +38,7 @@ class Defined(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class Ingested(Result):
+class IngestStepResult(Result):
     """Rows by lake table: the total, and those that this run added."""
 
     rows: Mapping[str, int]
@@ -60,30 +60,30 @@ class Ingested(Result):
         return (added, tables, *rejected)
 
 
-def define(stage: Stage) -> Defined:
+def define(stage: DemoContext) -> ApplyStepResult:
     """Applies the project, as ``tondo apply examples/flights`` does."""
     project = load_path(PROJECT)
     arguments = apply_arguments(project.resources, [project.project])
     with control(stage.platform, "tondo demo") as commands:
         changes = commands.ask("apply", {**arguments, "actor": whoami()})["changes"]
     changed = [change for change in changes if change["action"] != "unchanged"]
-    return Defined(len(project.resources), len(changed))
+    return ApplyStepResult(len(project.resources), len(changed))
 
 
-def fill_lake(stage: Stage) -> Ingested:
+def fill_lake(stage: DemoContext) -> IngestStepResult:
     """Writes the example's files and ingests them, one snapshot per table."""
     stage.advance("prepare the flights of 2013", 0, 0)
     files = write_sources(stage.sources)
     lake, library = stage.platform.lake(), stage.platform.library()
     reports = {name: _ingest(stage, name, files[name]) for name in SOURCES}
-    return Ingested(
+    return IngestStepResult(
         rows={name: lake.describe(library.source(name).table).rows for name in SOURCES},
         added={name: report.rows for name, report in reports.items()},
         rejected=sum(report.refused + report.malformed for report in reports.values()),
     )
 
 
-def _ingest(stage: Stage, name: str, file: Path) -> IngestReport:
+def _ingest(stage: DemoContext, name: str, file: Path) -> IngestReport:
     platform = stage.platform
     return ingest_files(
         platform,

@@ -12,7 +12,7 @@ from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import submit
 from tondo.examples.demo.plain import fit, read_matrices
 from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import FAMILY, PROJECT, SERVICE, Stage
+from tondo.examples.demo.stage import FAMILY, PROJECT, SERVICE, DemoContext
 
 BASELINES = {
     SERVICE: ("arrival_delay_request_only", "departure delay unknown"),
@@ -26,7 +26,7 @@ _GOAL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Trained(Result):
+class TrainStepResult(Result):
     """A registered version; ``auc`` is by service, on the same test months."""
 
     version: int
@@ -60,7 +60,7 @@ class Trained(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class Compared(Result):
+class CompareStepResult(Result):
     """Training times for Ray Train and plain XGBoost, and the validation AUC.
 
     Missing the goal is not a failure.
@@ -82,7 +82,7 @@ class Compared(Result):
         )
 
 
-def learn(stage: Stage) -> Trained:
+def train_model(stage: DemoContext) -> TrainStepResult:
     """Trains as a Ray job; the first version that passes its gates becomes champion.
 
     An earlier demo may have prepared the same data, but the comparison needs them in this run.
@@ -91,13 +91,13 @@ def learn(stage: Stage) -> Trained:
     request = RunRequest(
         FAMILY, {}, project=PROJECT, promote=promote, why="tondo demo", first="prepare"
     )
-    return trained(submit(stage.platform, request, stage.advance))
+    return parse_training_result(submit(stage.platform, request, stage.advance))
 
 
-def trained(job: Mapping[str, Any]) -> Trained:
+def parse_training_result(job: Mapping[str, Any]) -> TrainStepResult:
     """Converts a training job's output to a step result."""
     baselines = {name: float(value or 0.0) for name, value in job["baselines"].items()}
-    return Trained(
+    return TrainStepResult(
         version=job["version"],
         digest=job["digest"],
         run=job["run"],
@@ -110,7 +110,7 @@ def trained(job: Mapping[str, Any]) -> Trained:
     )
 
 
-def compare(stage: Stage, version: Trained) -> Compared:
+def compare(stage: DemoContext, version: TrainStepResult) -> CompareStepResult:
     """Trains on the same files with plain XGBoost, including the time to read them."""
     stage.advance("plain XGBoost on the same files", 0, 0)
     model = load_model(find_model(FAMILY, [PROJECT]))
@@ -122,7 +122,7 @@ def compare(stage: Stage, version: Trained) -> Compared:
     )
     parameters = {"objective": model.objective, **model.parameters, **fixed}
     booster = fit(matrices, parameters, model.rounds, model.early_stopping)
-    return Compared(
+    return CompareStepResult(
         ray_seconds=version.training_seconds,
         plain_seconds=time.perf_counter() - started,
         rounds=booster.best_iteration + 1,

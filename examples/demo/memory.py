@@ -29,7 +29,7 @@ def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[Peak]:
     def watch() -> None:
         is_over = False
         while not is_over:
-            peak.bytes = max(peak.bytes, memory_of_all(cluster_file))
+            peak.bytes = max(peak.bytes, total_memory(cluster_file))
             is_over = stop.wait(interval_s)
 
     thread = threading.Thread(target=watch, name="tondo:memory", daemon=True)
@@ -41,7 +41,7 @@ def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[Peak]:
         thread.join()
 
 
-def memory_of_all(cluster_file: Path) -> int:
+def total_memory(cluster_file: Path) -> int:
     """Returns the total memory (bytes) of this process, its children and the cluster."""
     me = psutil.Process()
     processes = {me, *me.children(recursive=True)}

@@ -7,20 +7,27 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.data.service import online as online_jobs
 from tondo.app.errors import Unavailable
 from tondo.examples.demo.replay import first_requests, next_period
 from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import DEPLOYMENT, FAMILY, SERVICE, Period, Stage, clock_text
-from tondo.examples.demo.traffic import Answer, open_model
+from tondo.examples.demo.stage import (
+    DEPLOYMENT,
+    FAMILY,
+    SERVICE,
+    DemoContext,
+    Period,
+    format_local_time,
+)
+from tondo.examples.demo.traffic import TimedResponse, open_model
 from tondo.features.definitions.library import resolve
 
 _STEADY_S, _POLL_S = 120.0, 0.25
 
 
 @dataclass(frozen=True, slots=True)
-class Materialized(Result):
+class MaterializeStepResult(Result):
     """The new online versions of the views, as of the start of ``period``; keys by view."""
 
     period: Period
@@ -38,13 +45,13 @@ class Materialized(Result):
         views = ", ".join(f"{view} {count:,}" for view, count in self.keys.items())
         total = sum(self.keys.values())
         return (
-            f"{total:,} entities in the online store as of {clock_text(self.period.start)}: "
+            f"{total:,} entities in the online store as of {format_local_time(self.period.start)}: "
             f"{views}",
         )
 
 
 @dataclass(frozen=True, slots=True)
-class Serving(Result):
+class ServeStepResult(Result):
     """The first prediction; ``since_up_s`` counts from the start of ``up``."""
 
     version: int
@@ -71,7 +78,7 @@ class Serving(Result):
         )
 
 
-def materialize(stage: Stage) -> Materialized:
+def materialize(stage: DemoContext) -> MaterializeStepResult:
     """Materializes every view of the service with the data known before the replay starts."""
     plan, period = resolve(stage.platform.library(), SERVICE), next_period(stage)
     results = {
@@ -80,22 +87,22 @@ def materialize(stage: Stage) -> Materialized:
         )
         for view in plan.views
     }
-    return Materialized(
+    return MaterializeStepResult(
         period=period,
         keys={view: result["keys"] for view, result in results.items()},
         versions={view: result["version"] for view, result in results.items()},
     )
 
 
-def serve(stage: Stage, up_since: float, period: Period) -> Serving:
+def serve(stage: DemoContext, up_since: float, period: Period) -> ServeStepResult:
     """Waits until the champion is served, and requests one prediction.
 
     ``up_since`` is when ``up`` began, on the monotonic clock.
     """
     started = time.monotonic()
-    response, steady_s = first_answer(stage, period)
+    response, steady_s = first_prediction(stage, period)
     ended = time.monotonic()
-    return Serving(
+    return ServeStepResult(
         version=response.version,
         prediction=response.prediction,
         level=response.level,
@@ -105,7 +112,7 @@ def serve(stage: Stage, up_since: float, period: Period) -> Serving:
     )
 
 
-def first_answer(stage: Stage, period: Period) -> tuple[Answer, float]:
+def first_prediction(stage: DemoContext, period: Period) -> tuple[TimedResponse, float]:
     """Returns the champion's first prediction and when serving started (monotonic, s)."""
     (request,) = first_requests(stage, period, 1, period.start)
     wait_until_served(stage)
@@ -114,7 +121,7 @@ def first_answer(stage: Stage, period: Period) -> tuple[Answer, float]:
         return predict(request), steady
 
 
-def wait_until_served(stage: Stage) -> int:
+def wait_until_served(stage: DemoContext) -> int:
     """Waits until the deployment is steady with the champion; returns the champion's number."""
     stage.advance("waiting for the deployment", 0, 0)
     champion = stage.champion()
@@ -138,7 +145,7 @@ def wait_until_served(stage: Stage) -> int:
         time.sleep(_POLL_S)
 
 
-def serves(stored: Stored, version: int) -> bool:
+def serves(stored: StoredResource, version: int) -> bool:
     """Whether a deployment is steady with that version."""
     status = stored.status
     serving: Mapping[str, Any] = status.detail.get("serving") or {}

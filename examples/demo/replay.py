@@ -15,30 +15,37 @@ from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.examples.demo.report import Result
 from tondo.examples.demo.stage import (
     FAMILY,
     NEW_YEAR,
     NOVEMBER,
     STREAMS,
+    DemoContext,
     Period,
-    Stage,
-    clock_text,
+    format_local_time,
     in_new_york,
     micros,
 )
-from tondo.examples.demo.traffic import Answer, Body, Predict, Tally, open_model, tally
+from tondo.examples.demo.traffic import (
+    Body,
+    Predict,
+    TimedResponse,
+    TrafficStats,
+    open_model,
+    tally,
+)
 from tondo.examples.flights.replay import Event, Turn, turns
 from tondo.features.durations import HOUR
 from tondo.features.stream.log import EventLog
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 Logs = Mapping[str, EventLog]
 CatchUp = Callable[[Mapping[str, int], int], None]
 """Waits until the stream workers have processed these offsets, and all events before a time."""
 
-_PATIENCE_S = 120.0
+_TIMEOUT_S = 120.0
 
 
 class ReplayClock:
@@ -57,12 +64,12 @@ class ReplayClock:
 
 
 @dataclass(frozen=True, slots=True)
-class Replayed(Result):
+class ReplayStepResult(Result):
     """The replayed period, event counts by stream, and response statistics."""
 
     period: Period
     events: Mapping[str, int]
-    answers: Tally
+    answers: TrafficStats
 
     @property
     def held(self) -> bool:
@@ -76,7 +83,7 @@ class Replayed(Result):
         events = ", ".join(f"{count:,} {stream}" for stream, count in self.events.items())
         share = answers.undegraded / max(1, answers.requests - answers.failures)
         return (
-            f"{clock_text(period.start)} to {clock_text(period.end)}: {events}",
+            f"{format_local_time(period.start)} to {format_local_time(period.end)}: {events}",
             f"{answers.requests:,} predictions at departure, {answers.failures} failed, "
             f"p50 {answers.p50_ms:.1f} ms, p95 {answers.p95_ms:.1f} ms over HTTP",
             f"{share:.1%} of the answers were not degraded",
@@ -117,25 +124,25 @@ def _open_logs(platform: Platform, clock: ReplayClock) -> Iterator[dict[str, Eve
                 close()
 
 
-def next_period(stage: Stage) -> Period:
+def next_period(stage: DemoContext) -> Period:
     """The period that this run replays."""
     with _open_logs(stage.platform, ReplayClock(NOVEMBER)) as logs:
         return period_after(logs, stage.days)
 
 
-def first_requests(stage: Stage, period: Period, count: int, moment: int) -> list[Body]:
+def first_requests(stage: DemoContext, period: Period, count: int, moment: int) -> list[Body]:
     """The first requests of a period, all moved to one time (UTC µs)."""
     requests = (turn.request for turn in _turns(stage, period))
     bodies = (request.body() for request in requests if request is not None)
     moved: list[Body] = [
-        {**body, "at": written(moment)} for body in itertools.islice(bodies, count)
+        {**body, "at": format_time(moment)} for body in itertools.islice(bodies, count)
     ]
     if not moved:
         raise BadInput("no flight departs in this period", "Replay more days with --days.")
     return moved
 
 
-def replay(stage: Stage, period: Period) -> Replayed:
+def replay(stage: DemoContext, period: Period) -> ReplayStepResult:
     """Replays the period on the running platform."""
     clock = ReplayClock(period.start)
     with _open_logs(stage.platform, clock) as logs, open_model(stage.platform, FAMILY) as predict:
@@ -143,7 +150,7 @@ def replay(stage: Stage, period: Period) -> Replayed:
         return play(_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance)
 
 
-def _turns(stage: Stage, period: Period) -> Iterator[Turn]:
+def _turns(stage: DemoContext, period: Period) -> Iterator[Turn]:
     return turns(stage.sources, in_new_york(period.start), in_new_york(period.end))
 
 
@@ -154,11 +161,11 @@ def play(
     period: Period,
     catch_up: CatchUp,
     predict: Predict,
-    advance: Advance,
-) -> Replayed:
+    advance: ProgressCallback,
+) -> ReplayStepResult:
     """Replays each turn: appends its events, waits for the workers, then sends its request."""
     before = {name: log.end(0) for name, log in logs.items()}
-    responses: list[Answer] = []
+    responses: list[TimedResponse] = []
     for turn in story:
         append(turn.events, logs, clock)
         moment = turn.request.at if turn.request else period.end
@@ -167,9 +174,9 @@ def play(
         if turn.request is not None:
             responses.append(predict(turn.request.body()))
             elapsed, hours = ((end - period.start) // HOUR for end in (moment, period.end))
-            advance(f"replay: {clock_text(moment)}", elapsed, hours)
+            advance(f"replay: {format_local_time(moment)}", elapsed, hours)
     events = {name: log.end(0) - before[name] for name, log in logs.items()}
-    return Replayed(period, events, tally(responses))
+    return ReplayStepResult(period, events, tally(responses))
 
 
 def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
@@ -179,7 +186,7 @@ def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
         logs[stream].append(0, [event.row for event in group])
 
 
-def _workers(stage: Stage, logs: Logs) -> CatchUp:
+def _workers(stage: DemoContext, logs: Logs) -> CatchUp:
     """Returns a function that waits for the workers of the logs' streams.
 
     Each has one partition. Raises Unavailable if a worker does not run, or takes too long.
@@ -198,10 +205,10 @@ def _workers(stage: Stage, logs: Logs) -> CatchUp:
     def catch_up(offsets: Mapping[str, int], through: int) -> None:
         calls = [actors[s].catch_up.remote(offset, through) for s, offset in offsets.items()]
         try:
-            ray.get(calls, timeout=_PATIENCE_S)
+            ray.get(calls, timeout=_TIMEOUT_S)
         except GetTimeoutError:
             raise Unavailable(
-                f"the stream workers did not respond within {_PATIENCE_S:g} s", "Run tondo status."
+                f"the stream workers did not respond within {_TIMEOUT_S:g} s", "Run tondo status."
             ) from None
 
     return catch_up

@@ -75,7 +75,7 @@ class Report:
         }
 
 
-def failed(name: str, error: Exception, seconds: float) -> Step:
+def failed_step(name: str, error: Exception, seconds: float) -> Step:
     """Builds the report entry for a step that raised an error."""
     if isinstance(error, TondoError):
         message, hint, trace = error.what, error.hint, ""

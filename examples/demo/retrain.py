@@ -10,11 +10,11 @@ from tondo.app.catalog.resources import make
 from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.monitoring.policy.retraining import Retrain
-from tondo.app.monitoring.service.drift import because, check_drift, decide_by
+from tondo.app.monitoring.service.drift import check_drift, evaluate_rules, run_reason
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import submit
-from tondo.app.times import read_moment, written
-from tondo.examples.demo.learn import Trained, trained
+from tondo.app.times import format_time, parse_time
+from tondo.examples.demo.learn import TrainStepResult, parse_training_result
 from tondo.examples.demo.online import wait_until_served
 from tondo.examples.demo.replay import first_requests
 from tondo.examples.demo.report import Result
@@ -26,15 +26,15 @@ from tondo.examples.demo.stage import (
     NEW_YEAR,
     NOVEMBER,
     PROJECT,
+    DemoContext,
     Period,
-    Stage,
-    clock_text,
+    format_local_time,
 )
-from tondo.examples.demo.traffic import Background, Tally, open_model
+from tondo.examples.demo.traffic import BackgroundTraffic, TrafficStats, open_model
 
 SETTINGS = {
-    "train_until": written(NOVEMBER),
-    "validate_until": written(DECEMBER),
+    "train_until": format_time(NOVEMBER),
+    "validate_until": format_time(DECEMBER),
     "baselines": "none",
 }
 """Trains on data up to October, validates on November and tests on December. The baselines without
@@ -51,11 +51,11 @@ ROLLOUT = {
 The limits are loose: it was trained on different months, so its scores may differ, and a small
 machine may respond slowly during the rollout.
 """
-_SHOWN, _REQUESTS = 5, 100
+_MAX_COLUMNS, _REQUESTS = 5, 100
 
 
 @dataclass(frozen=True, slots=True)
-class Drifted(Result):
+class DriftStepResult(Result):
     """The result of the monitor, and the decision of each rule with its reason."""
 
     drift: Mapping[str, Any]
@@ -70,8 +70,10 @@ class Drifted(Result):
     def lines(self) -> tuple[str, ...]:
         """The number of drifted columns, those that drifted most, and the decisions."""
         drift = self.drift
-        window = " to ".join(clock_text(read_moment(drift[end])) for end in ("from", "until"))
-        top = [f"{column['column']} {column['psi']:.2f}" for column in drift["columns"][:_SHOWN]]
+        window = " to ".join(format_local_time(parse_time(drift[end])) for end in ("from", "until"))
+        top = [
+            f"{column['column']} {column['psi']:.2f}" for column in drift["columns"][:_MAX_COLUMNS]
+        ]
         return (
             f"{window}: {drift['rows']:,} flights compared with the training data of version "
             f"{drift['version']}; {len(drift['drifted'])} of {drift['compared']} columns drifted",
@@ -81,16 +83,16 @@ class Drifted(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class Retrained(Result):
+class RetrainStepResult(Result):
     """The result of retraining under load: the new version, if any, and response statistics.
 
     ``phases`` lists the rollout phases that the new version went through.
     """
 
     why: str
-    trained: Trained | None
+    trained: TrainStepResult | None
     champion: int
-    answers: Tally
+    answers: TrafficStats
     phases: tuple[str, ...] = ()
 
     @property
@@ -118,17 +120,17 @@ class Retrained(Result):
         )
 
 
-def find_drift(stage: Stage) -> Drifted:
+def find_drift(stage: DemoContext) -> DriftStepResult:
     """Compares December with the champion's training data, and evaluates the rules."""
     drift = check_drift(stage.platform, MONITOR, (DECEMBER, NEW_YEAR), stage.advance)
-    decisions = decide_by(stage.platform, drift)
-    return Drifted(
+    decisions = evaluate_rules(stage.platform, drift)
+    return DriftStepResult(
         drift.data(),
         {name: {"kind": type(d).__name__, "why": d.why} for name, d in decisions.items()},
     )
 
 
-def retrain(stage: Stage, drifted: Drifted, period: Period) -> Retrained:
+def retrain(stage: DemoContext, drifted: DriftStepResult, period: Period) -> RetrainStepResult:
     """Retrains if a rule triggered, while requests continue in the background."""
     requests = first_requests(stage, period, _REQUESTS, period.end)
     events_before = _set_rollout(stage)
@@ -136,19 +138,19 @@ def retrain(stage: Stage, drifted: Drifted, period: Period) -> Retrained:
     rules = [name for name, of in drifted.decisions.items() if of["kind"] == Retrain.__name__]
     new = None
     with open_model(stage.platform, FAMILY) as predict:
-        traffic = Background(predict, requests).start()
+        traffic = BackgroundTraffic(predict, requests).start()
         try:
             if rules:
-                reason = because(rules[0], Retrain(reasons[rules[0]]))
+                reason = run_reason(rules[0], Retrain(reasons[rules[0]]))
                 request = RunRequest(FAMILY, SETTINGS, project=PROJECT, promote=True, why=reason)
-                new = trained(submit(stage.platform, request, stage.advance))
+                new = parse_training_result(submit(stage.platform, request, stage.advance))
             champion = wait_until_served(stage)
             traffic.wait_for(champion)
         finally:
             answers = traffic.stop()
     with stage.platform.catalog() as catalog:
         events = catalog.events("Deployment", DEPLOYMENT)[events_before:]
-    return Retrained(
+    return RetrainStepResult(
         why=reasons[rules[0]]
         if rules
         else "; ".join(reasons.values()) or "no rule uses this monitor",
@@ -159,7 +161,7 @@ def retrain(stage: Stage, drifted: Drifted, period: Period) -> Retrained:
     )
 
 
-def _set_rollout(stage: Stage) -> int:
+def _set_rollout(stage: DemoContext) -> int:
     """Gives the deployment a rollout; returns the number of its events so far."""
     with stage.platform.catalog() as catalog:
         deployment = catalog.get("Deployment", DEPLOYMENT).resource

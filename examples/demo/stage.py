@@ -12,7 +12,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.examples.flights import prepare
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import aliases_of
 
 PROJECT = Path(prepare.__file__).resolve().parent
@@ -33,12 +33,12 @@ class Period:
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class DemoContext:
     """The installation, the number of days to replay, and the progress callback."""
 
     platform: Platform
     days: int
-    advance: Advance
+    advance: ProgressCallback
 
     @property
     def sources(self) -> Path:
@@ -68,7 +68,7 @@ def in_new_york(moment: int) -> datetime:
     return (_EPOCH + timedelta(microseconds=moment)).astimezone(_NEW_YORK)
 
 
-def clock_text(moment: int) -> str:
+def format_local_time(moment: int) -> str:
     """Formats UTC microseconds as New York local time."""
     return f"{in_new_york(moment):%-d %B %Y %H:%M}"
 

@@ -9,15 +9,15 @@ from tondo.app.cluster.service.down import down
 from tondo.app.cluster.service.processes import processes_of
 from tondo.app.cluster.service.starting import up
 from tondo.examples.demo.memory import bytes_of
-from tondo.examples.demo.online import first_answer
+from tondo.examples.demo.online import first_prediction
 from tondo.examples.demo.report import Result, gigabytes
-from tondo.examples.demo.stage import Period, Stage
+from tondo.examples.demo.stage import DemoContext, Period
 
 _GOAL_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Started(Result):
+class StartStepResult(Result):
     """The running platform; ``began`` is on the monotonic clock, s."""
 
     was_running: bool
@@ -40,7 +40,7 @@ class Started(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class Restarted(Result):
+class RestartStepResult(Result):
     """The seconds from ``up`` to the first prediction, and its version."""
 
     down_s: float
@@ -67,7 +67,7 @@ class Restarted(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class Stopped(Result):
+class StopStepResult(Result):
     """The output of ``down``."""
 
     message: str
@@ -78,13 +78,13 @@ class Stopped(Result):
         return (self.message,)
 
 
-def start(stage: Stage) -> Started:
+def start(stage: DemoContext) -> StartStepResult:
     """Starts the platform as ``tondo up`` does, unless it is already up."""
     was_running, began = stage.platform.cluster() is not None, time.monotonic()
     up(stage.platform, None, stage.advance)
     seconds, cluster = time.monotonic() - began, stage.cluster()
     processes = processes_of(cluster)
-    return Started(
+    return StartStepResult(
         was_running=was_running,
         seconds=seconds,
         began=began,
@@ -95,14 +95,14 @@ def start(stage: Stage) -> Started:
     )
 
 
-def restart(stage: Stage, period: Period) -> Restarted:
+def restart(stage: DemoContext, period: Period) -> RestartStepResult:
     """Restarts the platform, which then serves the same model again from its state on disk."""
     started = time.monotonic()
     down(stage.platform, stage.advance)
     stopped = time.monotonic()
     up(stage.platform, None, stage.advance)
-    response, _ = first_answer(stage, period)
-    return Restarted(
+    response, _ = first_prediction(stage, period)
+    return RestartStepResult(
         down_s=stopped - started,
         answered_s=time.monotonic() - stopped,
         version=response.version,
@@ -110,6 +110,6 @@ def restart(stage: Stage, period: Period) -> Restarted:
     )
 
 
-def stop(stage: Stage) -> Stopped:
+def stop(stage: DemoContext) -> StopStepResult:
     """Stops the platform; all state stays in the home directory."""
-    return Stopped(down(stage.platform, stage.advance))
+    return StopStepResult(down(stage.platform, stage.advance))

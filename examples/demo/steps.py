@@ -12,29 +12,29 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.examples.demo.caches import shares_caches, use_caches
 from tondo.examples.demo.ingest import define, fill_lake
-from tondo.examples.demo.learn import compare, learn
+from tondo.examples.demo.learn import compare, train_model
 from tondo.examples.demo.memory import peak_memory
 from tondo.examples.demo.online import materialize, serve
 from tondo.examples.demo.replay import replay
-from tondo.examples.demo.report import Report, Result, Step, failed, write_report
+from tondo.examples.demo.report import Report, Result, Step, failed_step, write_report
 from tondo.examples.demo.retrain import find_drift, retrain
-from tondo.examples.demo.stage import Stage
+from tondo.examples.demo.stage import DemoContext
 from tondo.examples.demo.starting import restart, start, stop
 from tondo.examples.demo.verification import verify
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 R = TypeVar("R", bound=Result)
-Tell = Callable[[Step], None]
+StepCallback = Callable[[Step], None]
 
 
 class Ended(Exception):
     """Raised when a step fails with an error, so that the steps after it cannot run."""
 
 
-class Script:
+class DemoRunner:
     """Runs steps one after another and records their results."""
 
-    def __init__(self, tell: Tell) -> None:
+    def __init__(self, tell: StepCallback) -> None:
         self._tell = tell
         self.steps: list[Step] = []
 
@@ -44,13 +44,13 @@ class Script:
         try:
             result = work()
         except Exception as error:
-            self._note(failed(name, error, time.monotonic() - started))
+            self._record(failed_step(name, error, time.monotonic() - started))
             raise Ended(name) from error
         seconds, data = time.monotonic() - started, asdict(result)  # type: ignore[call-overload]
-        self._note(Step(name, result.held, result.lines, seconds, data))
+        self._record(Step(name, result.held, result.lines, seconds, data))
         return result
 
-    def _note(self, step: Step) -> None:
+    def _record(self, step: Step) -> None:
         self.steps.append(step)
         self._tell(step)
 
@@ -59,8 +59,8 @@ def run_demo(
     platform: Platform,
     *,
     days: int,
-    advance: Advance,
-    tell: Tell,
+    advance: ProgressCallback,
+    tell: StepCallback,
     quick: bool = False,
     retrains: bool = True,
 ) -> Report:
@@ -72,8 +72,8 @@ def run_demo(
     """
     if days < 1:
         raise BadInput(f"cannot replay {days} days", "Replay at least one day.")
-    started, script = time.monotonic(), Script(tell)
-    stage = Stage(platform, days, advance)
+    started, script = time.monotonic(), DemoRunner(tell)
+    stage = DemoContext(platform, days, advance)
     was_up = platform.cluster() is not None
     with peak_memory(platform.home.cluster) as peak:
         try:
@@ -88,12 +88,12 @@ def run_demo(
     return report
 
 
-def _run_steps(stage: Stage, script: Script, quick: bool, retrains: bool) -> None:
+def _run_steps(stage: DemoContext, script: DemoRunner, quick: bool, retrains: bool) -> None:
     run = script.run
     platform = run("platform started", lambda: start(stage))
     run("definitions applied", lambda: define(stage))
     run("flights ingested", lambda: fill_lake(stage))
-    model = run("model trained and registered", lambda: learn(stage))
+    model = run("model trained and registered", lambda: train_model(stage))
     run("compared with plain XGBoost", lambda: compare(stage, model))
     period = run("features materialized", lambda: materialize(stage)).period
     run("model deployed, first prediction", lambda: serve(stage, platform.began, period))

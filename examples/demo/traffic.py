@@ -19,11 +19,11 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import open_client
 
 Body = Mapping[str, Any]
-_IN_A_ROW = 10
+_MIN_CONSECUTIVE = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class TimedResponse:
     """A prediction response; ``ms`` is its latency and ``problem`` is empty on success."""
 
     ms: float
@@ -33,11 +33,11 @@ class Answer:
     problem: str = ""
 
 
-Predict = Callable[[Body], Answer]
+Predict = Callable[[Body], TimedResponse]
 
 
 @dataclass(frozen=True, slots=True)
-class Tally:
+class TrafficStats:
     """Response statistics; ``undegraded`` counts responses at degradation level 0."""
 
     requests: int
@@ -49,12 +49,12 @@ class Tally:
     problems: list[str]
 
 
-def tally(answers: Sequence[Answer]) -> Tally:
+def tally(answers: Sequence[TimedResponse]) -> TrafficStats:
     """Summarizes responses as counts and latency percentiles."""
     good = [answer for answer in answers if not answer.problem]
     p50, p95 = np.percentile([answer.ms for answer in good], [50, 95]) if good else (0.0, 0.0)
     problems = Counter(answer.problem for answer in answers if answer.problem)
-    return Tally(
+    return TrafficStats(
         requests=len(answers),
         failures=len(answers) - len(good),
         undegraded=sum(answer.level == 0 for answer in good),
@@ -70,47 +70,47 @@ def open_model(platform: Platform, model: str) -> Iterator[Predict]:
     """Yields a function that requests a prediction from the service, over one connection."""
     with open_client(platform) as client:
 
-        def predict(body: Body) -> Answer:
+        def predict(body: Body) -> TimedResponse:
             started = time.perf_counter()
             try:
                 response = client.post(f"/v1/models/{model}/predict", json=body)
             except httpx.HTTPError as error:
-                return Answer(_ms(started), problem=f"{type(error).__name__}: {error}")
-            return answer_of(response.status_code, response.content, _ms(started))
+                return TimedResponse(_ms(started), problem=f"{type(error).__name__}: {error}")
+            return parse_response(response.status_code, response.content, _ms(started))
 
         yield predict
 
 
-def answer_of(status: int, content: bytes, ms: float) -> Answer:
+def parse_response(status: int, content: bytes, ms: float) -> TimedResponse:
     """Parses an HTTP response."""
     try:
         data = orjson.loads(content)
         if status == 200:
             level, version = data["degradation"]["level"], data["model"]["version"]
-            return Answer(ms, int(version), int(level), data["predictions"][0])
+            return TimedResponse(ms, int(version), int(level), data["predictions"][0])
         problem = f"{status}: {data.get('detail') or data.get('title')}"
     except (orjson.JSONDecodeError, KeyError, TypeError, AttributeError, IndexError):
         problem = f"{status}: {content[:200]!r}"
-    return Answer(ms, problem=problem)
+    return TimedResponse(ms, problem=problem)
 
 
-class Background:
+class BackgroundTraffic:
     """Sends requests in a thread, ``interval_s`` apart, from ``start`` until ``stop``."""
 
     def __init__(self, predict: Predict, bodies: Sequence[Body], interval_s: float = 0.05) -> None:
         self._predict = predict
         self._bodies = cycle(bodies)
         self._interval_s = interval_s
-        self._answers: list[Answer] = []
+        self._answers: list[TimedResponse] = []
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tondo:traffic", daemon=True)
 
-    def start(self) -> Background:
+    def start(self) -> BackgroundTraffic:
         """Starts the thread."""
         self._thread.start()
         return self
 
-    def stop(self) -> Tally:
+    def stop(self) -> TrafficStats:
         """Stops after the current request and returns the counts."""
         self._stop.set()
         self._thread.join()
@@ -120,8 +120,8 @@ class Background:
         """Waits until ``version`` serves ten consecutive requests or the timeout expires."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and not self._stop.wait(self._interval_s):
-            last = self._answers[-_IN_A_ROW:]
-            if len(last) == _IN_A_ROW and all(answer.version == version for answer in last):
+            last = self._answers[-_MIN_CONSECUTIVE:]
+            if len(last) == _MIN_CONSECUTIVE and all(answer.version == version for answer in last):
                 return
 
     def _run(self) -> None:

@@ -9,11 +9,11 @@ from typing import Any
 from tondo.app.data.service import online as online_jobs
 from tondo.app.monitoring.service import served_check
 from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import SERVICE, Stage
+from tondo.examples.demo.stage import SERVICE, DemoContext
 
 
 @dataclass(frozen=True, slots=True)
-class Verified(Result):
+class VerifyStepResult(Result):
     """The result of recomputing served features at the stream positions they were read from.
 
     ``differences_at_q`` counts values that events in flight would have changed: a matter of
@@ -44,17 +44,19 @@ class Verified(Result):
         )
 
 
-def verify(stage: Stage) -> Verified:
+def verify(stage: DemoContext) -> VerifyStepResult:
     """Lands the streams and the prediction log in the lake, then runs ``tondo features check``."""
     stage.advance("writing streams and predictions to the lake", 0, 0)
     library = stage.platform.library()
     landed = online_jobs.land(stage.platform, library)
-    return verified(served_check.check(stage.platform, library, SERVICE, stage.advance), landed)
+    return parse_check_result(
+        served_check.check(stage.platform, library, SERVICE, stage.advance), landed
+    )
 
 
-def verified(check: Mapping[str, Any], landed: Mapping[str, int]) -> Verified:
+def parse_check_result(check: Mapping[str, Any], landed: Mapping[str, int]) -> VerifyStepResult:
     """Converts the output of ``tondo features check`` to a step result."""
-    return Verified(
+    return VerifyStepResult(
         rows=int(check["rows"]),
         values=int(check["values"]),
         mismatches=int(check["mismatches"]),

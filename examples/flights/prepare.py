@@ -133,10 +133,10 @@ def flights_table(raw: pa.Table, zones: Mapping[str, str]) -> pa.Table:
             "origin": raw["origin"],
             "dest": raw["dest"],
             "distance": raw["distance"].cast(pa.float64()),
-            "scheduled_at": _moments(times.scheduled),
-            "departed_at": _moments(times.departed),
-            "landed_at": _moments(times.landed, missing),
-            "settled_at": _moments(np.where(missing, times.departed + GIVEN_UP_AFTER, reported)),
+            "scheduled_at": _timestamps(times.scheduled),
+            "departed_at": _timestamps(times.departed),
+            "landed_at": _timestamps(times.landed, missing),
+            "settled_at": _timestamps(np.where(missing, times.departed + GIVEN_UP_AFTER, reported)),
             "scheduled_minutes": pa.array((times.due - times.scheduled) / MINUTE),
             "scheduled_hour": pa.array(local // 60 % 24),
             "scheduled_weekday": pa.array((local // DAY_MINUTES + 3) % 7),
@@ -163,7 +163,7 @@ def weather_table(raw: pa.Table) -> pa.Table:
             "origin": raw["origin"],
             **{name: raw[name].cast(pa.float64()) for name in _WEATHER_VALUES},
             "observed_at": observed,
-            "published_at": _moments(moments + WEATHER_PUBLISHED_AFTER),
+            "published_at": _timestamps(moments + WEATHER_PUBLISHED_AFTER),
         }
     )
     _check_unique(table["report_id"], "weather reports")
@@ -196,7 +196,7 @@ class _Times:
 
 def _times(raw: pa.Table, zones: Mapping[str, str]) -> _Times:
     scheduled = utc_from_local(_local_minutes(raw, "sched_dep_time"), _zones(raw["origin"], zones))
-    due = _due(raw, scheduled, _zones(raw["dest"], zones))
+    due = _scheduled_arrival(raw, scheduled, _zones(raw["dest"], zones))
     return _Times(
         scheduled=scheduled,
         departed=scheduled + _minutes(raw["dep_delay"]) * MINUTE,
@@ -205,7 +205,7 @@ def _times(raw: pa.Table, zones: Mapping[str, str]) -> _Times:
     )
 
 
-def _due(raw: pa.Table, scheduled: Ints, zones: npt.NDArray[np.object_]) -> Ints:
+def _scheduled_arrival(raw: pa.Table, scheduled: Ints, zones: npt.NDArray[np.object_]) -> Ints:
     """The scheduled arrival: on the day of departure, or the next day if it would be too early."""
     local = _local_minutes(raw, "sched_arr_time")
     same_day = utc_from_local(local, zones)
@@ -253,17 +253,17 @@ def _flight_ids(raw: pa.Table, scheduled: Ints) -> pa.ChunkedArray:
 
 def _departures(flights: pa.Table) -> pa.Table:
     names = ["flight_id", "carrier", "tailnum", "origin", "dest", "dep_delay", "departed_at"]
-    return _reported(flights.select(names), "departed_at", DEPARTURE_REPORTED_AFTER)
+    return _add_reported_at(flights.select(names), "departed_at", DEPARTURE_REPORTED_AFTER)
 
 
 def _landings(flights: pa.Table) -> pa.Table:
     names = ["flight_id", "carrier", "tailnum", "origin", "dest", "arr_delay", "landed_at"]
     landed = flights.filter(pc.is_valid(flights["landed_at"])).select(names)
-    return _reported(landed, "landed_at", LANDING_REPORTED_AFTER)
+    return _add_reported_at(landed, "landed_at", LANDING_REPORTED_AFTER)
 
 
-def _reported(events: pa.Table, time: str, delay: int) -> pa.Table:
-    reported = _moments(_ints(events[time].cast(pa.int64())) + delay)
+def _add_reported_at(events: pa.Table, time: str, delay: int) -> pa.Table:
+    reported = _timestamps(_ints(events[time].cast(pa.int64())) + delay)
     ordered = [("reported_at", "ascending"), ("flight_id", "ascending")]
     return events.append_column("reported_at", reported).sort_by(ordered)
 
@@ -276,7 +276,7 @@ def _check_unique(ids: pa.ChunkedArray, kind: str) -> None:
         )
 
 
-def _moments(micros: Ints, missing: npt.NDArray[np.bool_] | None = None) -> pa.Array:
+def _timestamps(micros: Ints, missing: npt.NDArray[np.bool_] | None = None) -> pa.Array:
     return pa.array(micros, mask=missing).cast(_TIME)
 
 

@@ -66,7 +66,7 @@ def turns(folder: Path, first: datetime, end: datetime) -> Iterator[Turn]:
     Raises BadInput for a time without a zone.
     """
     waiting: list[Event] = []
-    for moment in _in_order(folder, _micros(first), _micros(end)):
+    for moment in _merge_by_time(folder, _micros(first), _micros(end)):
         if isinstance(moment, Event):
             waiting.append(moment)
         else:
@@ -75,13 +75,13 @@ def turns(folder: Path, first: datetime, end: datetime) -> Iterator[Turn]:
     yield Turn(tuple(waiting), None)
 
 
-def _in_order(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
+def _merge_by_time(folder: Path, start: int, end: int) -> Iterator[Event | Request]:
     # For equal times, heapq.merge takes the first iterable, so requests come before events.
     events = [_events(folder, stream, start, end) for stream in STREAMS]
-    return heapq.merge(_requests(folder, start, end), *events, key=_when)
+    return heapq.merge(_requests(folder, start, end), *events, key=_timestamp)
 
 
-def _when(moment: Event | Request) -> int:
+def _timestamp(moment: Event | Request) -> int:
     return moment.at
 
 

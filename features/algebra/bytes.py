@@ -18,12 +18,12 @@ _PLAIN_EVENT = struct.Struct("<qq2xd")
 """The most frequent event: two times, no sequence, and a float."""
 _INLINE = 64
 """Integers from −64 to 127 take one byte."""
-_SIZES = 192
+_SIZE_TAG_BASE = 192
 """A large integer starts with this plus its size in bytes; 255 means that the size follows."""
-_LONG = 255
+_LONG_SIZE_TAG = 255
 
 
-class Writer:
+class BinaryWriter:
     """Encodes values in the binary format of partial aggregates."""
 
     __slots__ = ("_parts",)
@@ -33,22 +33,22 @@ class Writer:
 
     def whole(self, number: int) -> None:
         """Writes an integer: one byte if it is small, otherwise its size and two's complement."""
-        if -_INLINE <= number < _SIZES - _INLINE:
+        if -_INLINE <= number < _SIZE_TAG_BASE - _INLINE:
             self._parts.append(number + _INLINE)
             return
         size = ((number if number >= 0 else ~number).bit_length() >> 3) + 1
-        if _SIZES + size < _LONG:
-            self._parts.append(_SIZES + size)
+        if _SIZE_TAG_BASE + size < _LONG_SIZE_TAG:
+            self._parts.append(_SIZE_TAG_BASE + size)
         else:
-            self._parts.append(_LONG)
+            self._parts.append(_LONG_SIZE_TAG)
             self.whole(size)
         self._parts += number.to_bytes(size, "little", signed=True)
 
-    def wholes(self, *numbers: int) -> None:
+    def integers(self, *numbers: int) -> None:
         """Writes several integers."""
         parts = self._parts
         for number in numbers:
-            if -_INLINE <= number < _SIZES - _INLINE:
+            if -_INLINE <= number < _SIZE_TAG_BASE - _INLINE:
                 parts.append(number + _INLINE)
             else:
                 self.whole(number)
@@ -101,141 +101,141 @@ class Writer:
         return bytes(self._parts)
 
 
-class Reader:
+class BinaryReader:
     """Decodes the binary format of partial aggregates. Raises DamagedData for invalid input."""
 
-    __slots__ = ("_at", "_data")
+    __slots__ = ("_data", "_offset")
 
     def __init__(self, data: bytes, offset: int = 0) -> None:
         self._data = data
-        self._at = offset
+        self._offset = offset
 
     def whole(self) -> int:
         """Reads an integer."""
-        offset = self._at
+        offset = self._offset
         try:
             first = self._data[offset]
         except IndexError:
-            raise damaged() from None
-        self._at = offset = offset + 1
-        if first < _SIZES:
+            raise damaged_partial_error() from None
+        self._offset = offset = offset + 1
+        if first < _SIZE_TAG_BASE:
             return first - _INLINE
-        size = first - _SIZES if first < _LONG else self.whole()
-        offset = self._at
+        size = first - _SIZE_TAG_BASE if first < _LONG_SIZE_TAG else self.whole()
+        offset = self._offset
         end = offset + size
         if size < 1 or end > len(self._data):
-            raise damaged()
-        self._at = end
+            raise damaged_partial_error()
+        self._offset = end
         return int.from_bytes(self._data[offset:end], "little", signed=True)
 
-    def wholes(self, count: int) -> list[int]:
+    def integers(self, count: int) -> list[int]:
         """Reads ``count`` integers."""
-        data, offset, numbers = self._data, self._at, []
+        data, offset, numbers = self._data, self._offset, []
         for _ in range(count):
-            first = data[offset] if offset < len(data) else _SIZES
+            first = data[offset] if offset < len(data) else _SIZE_TAG_BASE
             offset += 1
-            if first < _SIZES:
+            if first < _SIZE_TAG_BASE:
                 numbers.append(first - _INLINE)
                 continue
-            end = offset + first - _SIZES
-            if offset < end <= len(data) and first < _LONG:
+            end = offset + first - _SIZE_TAG_BASE
+            if offset < end <= len(data) and first < _LONG_SIZE_TAG:
                 numbers.append(int.from_bytes(data[offset:end], "little", signed=True))
                 offset = end
             else:  # very large, or damaged
-                self._at = offset - 1
+                self._offset = offset - 1
                 numbers.append(self.whole())
-                offset = self._at
-        self._at = offset
+                offset = self._offset
+        self._offset = offset
         return numbers
 
     def event(self) -> tuple[int, int, Any, Any]:
         """Reads an event of a ``first`` or ``last`` partial: two timestamps, sequence, value."""
-        offset = self._at
+        offset = self._offset
         if self._data[offset + _TIMES.size : offset + _TIMES.size + 2] == b"nf":
             try:
                 time, available, value = _PLAIN_EVENT.unpack_from(self._data, offset)
             except struct.error:
-                raise damaged() from None
-            self._at = offset + _PLAIN_EVENT.size
+                raise damaged_partial_error() from None
+            self._offset = offset + _PLAIN_EVENT.size
             return time, available, None, value
         return (*self.times(), self.value(), self.value())
 
     def time(self) -> int:
         """Reads a timestamp (µs)."""
-        offset = self._at
-        self._at = offset + _TIME.size
+        offset = self._offset
+        self._offset = offset + _TIME.size
         try:
             (time,) = _TIME.unpack_from(self._data, offset)
         except struct.error:
-            raise damaged() from None
+            raise damaged_partial_error() from None
         return int(time)
 
     def times(self) -> tuple[int, int]:
         """Reads two timestamps (µs)."""
-        offset = self._at
-        self._at = offset + _TIMES.size
+        offset = self._offset
+        self._offset = offset + _TIMES.size
         try:
             first, second = _TIMES.unpack_from(self._data, offset)
         except struct.error:
-            raise damaged() from None
+            raise damaged_partial_error() from None
         return first, second
 
     def many_times(self, count: int) -> tuple[int, ...]:
         """Reads ``count`` timestamps (µs)."""
-        offset = self._at
-        self._at = offset + _TIME.size * count
+        offset = self._offset
+        self._offset = offset + _TIME.size * count
         try:
             return struct.unpack_from(f"<{count}q", self._data, offset)
         except struct.error:
-            raise damaged() from None
+            raise damaged_partial_error() from None
 
     def raw(self) -> bytes:
         """Reads length-prefixed bytes."""
         size = self.whole()
-        end = self._at + size
+        end = self._offset + size
         if size < 0 or end > len(self._data):
-            raise damaged()
-        data = self._data[self._at : end]
-        self._at = end
+            raise damaged_partial_error()
+        data = self._data[self._offset : end]
+        self._offset = end
         return bytes(data)
 
     def value(self) -> Any:
         """Reads a tagged value: None, a bool, int, float, str or bytes, or a list of them."""
-        offset = self._at
+        offset = self._offset
         kind = self._data[offset : offset + 1]
-        self._at = offset = offset + 1
+        self._offset = offset = offset + 1
         if kind == b"f":
-            self._at = offset + _FLOAT.size
+            self._offset = offset + _FLOAT.size
             try:
                 return _FLOAT.unpack_from(self._data, offset)[0]
             except struct.error:
-                raise damaged() from None
+                raise damaged_partial_error() from None
         if kind == b"n":
             return None
         if kind == b"i":
             return self.whole()
         if kind == b"s":
-            return self._text()
+            return self._read_string()
         if kind in (b"T", b"F"):
             return kind == b"T"
         if kind == b"b":
             return self.raw()
         if kind == b"l":
             return [self.value() for _ in range(self.whole())]
-        raise damaged()
+        raise damaged_partial_error()
 
-    def _text(self) -> str:
+    def _read_string(self) -> str:
         try:
             return self.raw().decode()
         except UnicodeDecodeError:
-            raise damaged() from None
+            raise damaged_partial_error() from None
 
     @property
     def offset(self) -> int:
         """The offset of the next value."""
-        return self._at
+        return self._offset
 
 
-def damaged() -> DamagedData:
+def damaged_partial_error() -> DamagedData:
     """The error for bytes that are not a valid partial."""
     return DamagedData("a stored partial aggregate is damaged", "Materialize the view again.")

@@ -9,22 +9,22 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from tondo.features.algebra.bytes import Reader, Writer
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.kinds import Algebra, Order, Partial, is_nan
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import MAX_DISTINCT, MAX_GROUPS, MAX_HISTOGRAM
 
 OVER = "over"
-_OCTAVE = 64
+_BUCKETS_PER_OCTAVE = 64
 """Buckets per power of two; the middle of a bucket is within 1/128 of each of its values."""
 _ZERO_BUCKET = 0
-_OFFSET = 1_100 * _OCTAVE
+_OFFSET = 1_100 * _BUCKETS_PER_OCTAVE
 """Added to bucket numbers, so that those of positive values are positive."""
-_INFINITE = _OFFSET + 1_100 * _OCTAVE
+_INFINITE = _OFFSET + 1_100 * _BUCKETS_PER_OCTAVE
 _NAN_BUCKET = -_INFINITE - 1
 
 
-class Bounded(Algebra):
+class BoundedMap(Algebra):
     """A map from values or groups to partials of an inner algebra, with a limit on its entries."""
 
     _bound: int
@@ -37,7 +37,7 @@ class Bounded(Algebra):
         return {}
 
     def add(self, partial: Partial, value: Any, order: Order) -> Partial:
-        return self._with_entry(partial, named_nan(value), 1, order)
+        return self._with_entry(partial, nan_to_none(value), 1, order)
 
     def _with_entry(self, partial: Partial, entry: Any, value: Any, order: Order) -> Partial:
         """The partial with one more value in an entry; None only creates the entry."""
@@ -63,7 +63,7 @@ class Bounded(Algebra):
             raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
         return {entry: partial[entry] for entry in sorted(partial, key=entry_key)}
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         """Writes the sorted entries with their partials, or −1 if the limit was exceeded."""
         if partial == OVER:
             out.whole(-1)
@@ -74,7 +74,7 @@ class Bounded(Algebra):
             out.value(entry)
             self._inner.write(inner, out)
 
-    def read(self, data: Reader) -> Partial:
+    def read(self, data: BinaryReader) -> Partial:
         size = data.whole()
         if size < 0:
             return OVER
@@ -84,7 +84,7 @@ class Bounded(Algebra):
         return OVER if len(entries) > self._bound else entries
 
 
-class Distinct(Bounded):
+class Distinct(BoundedMap):
     """The number of distinct values; NaN counts as one value."""
 
     _bound, _entry_label = MAX_DISTINCT, "distinct values"
@@ -93,7 +93,7 @@ class Distinct(Bounded):
         return len(self.entries(partial))
 
 
-class Histogram(Bounded):
+class Histogram(BoundedMap):
     """Counts the occurrences of each value; NaN counts as one value."""
 
     _bound, _entry_label = MAX_HISTOGRAM, "values in a histogram"
@@ -134,19 +134,19 @@ class Quantiles(Algebra):
             return None
         ordered = sorted(partial.items())
         total = sum(partial.values())
-        return [_at_rank(ordered, nearest_rank(q, total)) for q in self._quantiles]
+        return [_value_at_rank(ordered, nearest_rank(q, total)) for q in self._quantiles]
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.whole(len(partial))
         for bucket, count in sorted(partial.items()):
             out.whole(bucket)
             out.whole(count)
 
-    def read(self, data: Reader) -> Partial:
+    def read(self, data: BinaryReader) -> Partial:
         return {data.whole(): data.whole() for _ in range(data.whole())}
 
 
-class Grouped(Bounded):
+class Grouped(BoundedMap):
     """A map with the inner aggregation for each group; its values are (group, value or None)."""
 
     _bound, _entry_label = MAX_GROUPS, "groups"
@@ -166,7 +166,7 @@ class Grouped(Bounded):
         return non_null if non_null or self._is_count else None
 
 
-def named_nan(value: Any) -> Any:
+def nan_to_none(value: Any) -> Any:
     """Maps NaN to None for use as a dict key, since NaN != NaN. Real values are never null."""
     return None if is_nan(value) else value
 
@@ -195,11 +195,13 @@ def bucket_of(value: float) -> int:
     if math.isinf(value):
         return _INFINITE if value > 0 else -_INFINITE
     fraction, exponent = math.frexp(abs(value))
-    bucket = _OFFSET + exponent * _OCTAVE + int((fraction - 0.5) * 2 * _OCTAVE)
+    bucket = (
+        _OFFSET + exponent * _BUCKETS_PER_OCTAVE + int((fraction - 0.5) * 2 * _BUCKETS_PER_OCTAVE)
+    )
     return bucket if value > 0 else -bucket
 
 
-def middle_of(bucket: int) -> float:
+def bucket_midpoint(bucket: int) -> float:
     """Returns the midpoint of a bucket."""
     if bucket == _NAN_BUCKET:
         return math.nan
@@ -207,12 +209,12 @@ def middle_of(bucket: int) -> float:
         return 0.0
     if abs(bucket) == _INFINITE:
         return math.copysign(math.inf, bucket)
-    exponent, sub_bucket = divmod(abs(bucket) - _OFFSET, _OCTAVE)
-    middle = 0.5 + (sub_bucket + 0.5) / (2 * _OCTAVE)
-    return math.copysign(_scaled(middle, exponent), bucket)
+    exponent, sub_bucket = divmod(abs(bucket) - _OFFSET, _BUCKETS_PER_OCTAVE)
+    middle = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)
+    return math.copysign(_ldexp_or_inf(middle, exponent), bucket)
 
 
-def _scaled(fraction: float, exponent: int) -> float:
+def _ldexp_or_inf(fraction: float, exponent: int) -> float:
     try:
         return math.ldexp(fraction, exponent)
     except OverflowError:
@@ -224,10 +226,10 @@ def nearest_rank(quantile: float, total: int) -> int:
     return max(1, math.ceil(quantile * total))
 
 
-def _at_rank(buckets: list[tuple[int, int]], rank: int) -> float:
+def _value_at_rank(buckets: list[tuple[int, int]], rank: int) -> float:
     cumulative = 0
     for bucket, count in buckets:
         cumulative += count
         if cumulative >= rank:
-            return middle_of(bucket)
-    return middle_of(buckets[-1][0])
+            return bucket_midpoint(bucket)
+    return bucket_midpoint(buckets[-1][0])

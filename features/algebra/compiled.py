@@ -11,27 +11,27 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra import kinds
-from tondo.features.algebra.bytes import Reader, Writer
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.collections import Distinct, Grouped, Histogram, Quantiles
-from tondo.features.algebra.exact import Scaled
+from tondo.features.algebra.exact import ScaledInt
 from tondo.features.algebra.hyperloglog import HyperLogLog
 from tondo.features.algebra.kinds import Algebra, Order, Partial
-from tondo.features.algebra.lists import packed, unpacker
+from tondo.features.algebra.lists import pack_lists, unpacker
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import COUNTS, Aggregation, value_dtype
 from tondo.features.language.compile_columns import ColumnFunction, compile_columns
-from tondo.features.language.types import can_fail, typed
+from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
 from tondo.features.values.windows import hop_of
 
 FAILED = object()
 """Marks a value that could not be computed."""
 _LARGE_KINDS = frozenset({"approx_distinct", "approx_quantiles", "distinct", "histogram"})
-_FEW = 8
+_MAX_SMALL_K = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class AggregationInput:
     """An aggregation's input from a block of events; all arrays have the same length.
 
     ``chosen``: whether the event counts. ``values``: null where there is none. ``failed``: where
@@ -67,7 +67,7 @@ class CompiledAggregation:
     _condition: ColumnFunction | None
     _before_image: str | None = None
 
-    def take(self, columns: Mapping[str, pa.Array], size: int) -> Taken:
+    def take(self, columns: Mapping[str, pa.Array], size: int) -> AggregationInput:
         """Computes the aggregation's input from the columns of ``size`` events."""
         q = pa.nulls(size)  # aggregations cannot read q, and an array of nulls takes no memory
         chosen, failed = np.ones(size, dtype=bool), None
@@ -81,7 +81,7 @@ class CompiledAggregation:
         values, failed = self._values(columns, q, chosen, failed)
         if failed is not None:
             chosen = chosen | failed
-        return Taken(chosen, values, failed, groups, self._signs(columns))
+        return AggregationInput(chosen, values, failed, groups, self._signs(columns))
 
     def _signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:
@@ -115,8 +115,8 @@ def compile_aggregation(
     Raises DefinitionError if it does not match the schema. The compiled aggregation never raises.
     """
     dtype = value_dtype(spec, schema)
-    is_fallible = any(can_fail(typed(e, schema)) for e in spec.expressions())
-    inner = _inner(spec, dtype)
+    is_fallible = any(can_fail(annotate_types(e, schema)) for e in spec.expressions())
+    inner = _base_algebra(spec, dtype)
     algebra: Algebra = inner if spec.group is None else Grouped(inner, spec.kind in COUNTS)
     algebra = algebra if before_image is None else _Reversible(algebra)
     return CompiledAggregation(
@@ -135,15 +135,15 @@ def compile_aggregation(
     )
 
 
-def plain_values(inputs: Taken, dtype: DType) -> list[Any]:
+def plain_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
     """Returns the value to add for each event: None to skip it, FAILED for an error.
 
     Values are (group, value) if grouped, and (value, sign) if events can be canceled.
     """
     size = len(inputs.chosen)
-    values = [1] * size if inputs.values is None else plain(inputs.values, dtype)
+    values = [1] * size if inputs.values is None else to_plain_list(inputs.values, dtype)
     if inputs.groups is not None:
-        groups = plain(inputs.groups, "")
+        groups = to_plain_list(inputs.groups, "")
         values = list(zip(groups, values, strict=True))
     if inputs.signs is not None:
         signed = zip(values, inputs.signs.tolist(), strict=True)
@@ -156,10 +156,10 @@ def plain_values(inputs: Taken, dtype: DType) -> list[Any]:
     return values
 
 
-def plain(array: pa.Array, dtype: DType) -> list[Any]:
+def to_plain_list(array: pa.Array, dtype: DType) -> list[Any]:
     """The array as Python values, with times in µs, 0.0 for −0.0, and lists packed."""
     if is_list(dtype):
-        return packed(array)
+        return pack_lists(array)
     if pa.types.is_timestamp(array.type):
         array = array.cast(pa.int64())
     values = as_list(array)
@@ -168,7 +168,7 @@ def plain(array: pa.Array, dtype: DType) -> list[Any]:
     return values
 
 
-def _inner(spec: Aggregation, dtype: DType) -> Algebra:
+def _base_algebra(spec: Aggregation, dtype: DType) -> Algebra:
     kind = spec.kind
     if kind == "count":
         return kinds.Count()
@@ -204,7 +204,7 @@ class _Reversible:
     def add(self, partial: Partial, value: tuple[Any, int], order: Order) -> Partial:
         if value[1] > 0:
             return self._add(partial, value[0], order)
-        return self.merge(partial, negative(self._add(self.empty(), value[0], order)))
+        return self.merge(partial, negate(self._add(self.empty(), value[0], order)))
 
 
 class _Fallible(Algebra):
@@ -230,26 +230,26 @@ class _Fallible(Algebra):
             raise ValueStateError(f"{partial[0]} values could not be computed")
         return self._inner.finish(partial[1])
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.whole(partial[0])
         self._inner.write(partial[1], out)
 
-    def read(self, data: Reader) -> Partial:
+    def read(self, data: BinaryReader) -> Partial:
         return data.whole(), self._inner.read(data)
 
 
-def negative(partial: Partial) -> Partial:
+def negate(partial: Partial) -> Partial:
     """Returns the inverse of a partial, which cancels it when the two are merged."""
-    if isinstance(partial, Scaled):
-        return Scaled(-partial.mantissa, partial.exponent)
+    if isinstance(partial, ScaledInt):
+        return ScaledInt(-partial.mantissa, partial.exponent)
     if isinstance(partial, tuple):
-        parts = (negative(part) for part in partial)
+        parts = (negate(part) for part in partial)
         return type(partial)(*parts) if hasattr(partial, "_fields") else tuple(parts)
     return -partial
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class AggregationGroup:
     """Aggregations that are stored and read together; ``members`` are their indexes.
 
     They share one window length and hop (µs), or have no window.
@@ -268,7 +268,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     An aggregation that may keep many values has a group of its own.
     """
 
-    groups: tuple[Group, ...]
+    groups: tuple[AggregationGroup, ...]
     places: tuple[tuple[int, int], ...]
     """The (group index, index within the group) of each aggregation."""
     header: struct.Struct
@@ -288,18 +288,20 @@ class Slots(tuple[CompiledAggregation, ...]):
         return new
 
 
-def _groups(slots: Slots) -> tuple[Group, ...]:
+def _groups(slots: Slots) -> tuple[AggregationGroup, ...]:
     groups: dict[Any, list[int]] = {}
     for index, slot in enumerate(slots):
-        separate_key = index if _may_keep_many(slot) else -1
+        separate_key = index if _may_be_large(slot) else -1
         groups.setdefault((slot.window, slot.hop, separate_key), []).append(index)
     return tuple(
-        Group(window, hop, tuple(members), tuple(slots[index].algebra for index in members))
+        AggregationGroup(
+            window, hop, tuple(members), tuple(slots[index].algebra for index in members)
+        )
         for (window, hop, _), members in groups.items()
     )
 
 
-def _may_keep_many(slot: CompiledAggregation) -> bool:
+def _may_be_large(slot: CompiledAggregation) -> bool:
     spec = slot.spec
-    is_large = spec.kind in _LARGE_KINDS or (spec.k or 1) > _FEW
+    is_large = spec.kind in _LARGE_KINDS or (spec.k or 1) > _MAX_SMALL_K
     return is_large or spec.group is not None or is_list(slot.dtype)

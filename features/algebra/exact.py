@@ -18,17 +18,17 @@ Floats = npt.NDArray[np.float64]
 _MANTISSA_BITS = 53
 
 
-class Scaled(NamedTuple):
+class ScaledInt(NamedTuple):
     """``mantissa · 2**exponent``; the mantissa is odd, or both are 0."""
 
     mantissa: int
     exponent: int
 
 
-ZERO = Scaled(0, 0)
+ZERO = ScaledInt(0, 0)
 
 
-class Specials(NamedTuple):
+class NonFiniteCounts(NamedTuple):
     """The numbers of NaN, +inf and −inf values."""
 
     nan: int = 0
@@ -36,18 +36,18 @@ class Specials(NamedTuple):
     minus: int = 0
 
 
-NO_SPECIALS = Specials()
+NO_SPECIALS = NonFiniteCounts()
 
 
-def normal(mantissa: int, exponent: int) -> Scaled:
+def normalize(mantissa: int, exponent: int) -> ScaledInt:
     """The canonical form of ``mantissa · 2**exponent``."""
     if mantissa == 0:
         return ZERO
     zeros = (mantissa & -mantissa).bit_length() - 1
-    return Scaled(mantissa >> zeros, exponent + zeros)
+    return ScaledInt(mantissa >> zeros, exponent + zeros)
 
 
-def plus(a: Scaled, b: Scaled) -> Scaled:
+def plus(a: ScaledInt, b: ScaledInt) -> ScaledInt:
     """Adds two scaled integers exactly."""
     (left, low), (right, exponent) = a, b
     if not left:
@@ -58,7 +58,7 @@ def plus(a: Scaled, b: Scaled) -> Scaled:
         left, low = left << (low - exponent), exponent
     else:
         right <<= exponent - low
-    return normal(left + right, low)
+    return normalize(left + right, low)
 
 
 def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], int]:
@@ -83,13 +83,13 @@ def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], 
     return [m << s for m, s in zip(odd.tolist(), shifts.tolist(), strict=True)], low
 
 
-def total(values: Floats) -> Scaled:
+def total(values: Floats) -> ScaledInt:
     """The exact sum of finite floats."""
     multiples, exponent = scaled_integers(values)
-    return normal(_whole_sum(multiples), exponent)
+    return normalize(_integer_sum(multiples), exponent)
 
 
-def _whole_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
+def _integer_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
     """The exact sum; int64 is added in parts, because 512 values below 2**53 cannot overflow."""
     if isinstance(multiples, list):
         return sum(multiples)
@@ -109,7 +109,7 @@ def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
         return math.inf if numerator > 0 else -math.inf
 
 
-def special_sum(specials: Specials) -> float | None:
+def special_sum(specials: NonFiniteCounts) -> float | None:
     """Returns the sum implied by NaNs and infinities, or None if all values are finite."""
     if specials == NO_SPECIALS:
         return None
@@ -118,7 +118,7 @@ def special_sum(specials: Specials) -> float | None:
     return math.inf if specials.plus else -math.inf
 
 
-def variance(count: int, total: Scaled, squares: Scaled) -> float:
+def variance(count: int, total: ScaledInt, squares: ScaledInt) -> float:
     """The sample variance of at least two finite values from exact sums, rounded once."""
     low = min(2 * total.exponent, squares.exponent)
     squared = total.mantissa * total.mantissa << (2 * total.exponent - low)

@@ -25,7 +25,7 @@ def fact_id(view: FeatureView) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*view.entity.keys, HELD_SINCE, *sequence)))
 
 
-def whole_facts(events: pa.Table, view: FeatureView) -> pa.Table:
+def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
     """Returns one row per key and load, so that features never mix values from different rows.
 
     The row with the largest values wins. Columns are compared in name order, and null is lowest.

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from tondo.features.algebra import exact
-from tondo.features.algebra.bytes import Reader, damaged
+from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
 from tondo.features.algebra.compiled import CompiledAggregation, Slots
 from tondo.features.algebra.kinds import (
     Algebra,
@@ -29,17 +29,17 @@ from tondo.features.algebra.kinds import (
     IntSum,
 )
 from tondo.features.algebra.state import NEVER, OpenCell
-from tondo.features.algebra.values import EXPIRED, finished
+from tondo.features.algebra.values import EXPIRED, finish_partial
 from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
-from tondo.features.language.scalar_functions import checked_int
+from tondo.features.language.scalar_functions import check_int64
 
-Finished = tuple[Any, str]
+ValueAndState = tuple[Any, str]
 """A value and its state, as in ``Value``; creating a plain tuple takes a fifth of the time."""
-Finish = Callable[[list[bytes], list[int]], Finished]
+Finisher = Callable[[list[bytes], list[int]], ValueAndState]
 
-_EMPTY: Finished = (None, "empty")
-_ERROR: Finished = (None, "error")
+_EMPTY: ValueAndState = (None, "empty")
+_ERROR: ValueAndState = (None, "error")
 _ZERO = 64
 """The byte for 0; other small integers are this plus their value (see bytes.py)."""
 _SMALL = 128
@@ -52,10 +52,10 @@ _EVENT = struct.Struct("<xq8x2sd")
 _event_at = _EVENT.unpack_from
 _PLAIN = b"nf"
 _from_bytes = int.from_bytes
-_DAMAGED = (IndexError, ValueError, struct.error)
+_DECODE_ERRORS = (IndexError, ValueError, struct.error)
 
 
-def finish_of(slot: CompiledAggregation) -> Finish:
+def finisher_for(slot: CompiledAggregation) -> Finisher:
     """The function that finishes an aggregation."""
     algebra, kind = slot.algebra, slot.spec.kind
     if isinstance(algebra, Count):
@@ -67,46 +67,46 @@ def finish_of(slot: CompiledAggregation) -> Finish:
     if isinstance(algebra, Extreme):
         return _extreme(algebra, is_greatest=kind == "max")
     if isinstance(algebra, Ends) and slot.spec.k is None:
-        return _end(algebra, is_last=kind == "last")
-    return _by_algebra(algebra)
+        return _first_or_last(algebra, is_last=kind == "last")
+    return _generic_finisher(algebra)
 
 
-def _by_algebra(algebra: Algebra) -> Finish:
-    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+def _generic_finisher(algebra: Algebra) -> Finisher:
+    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         merged = None
         for i, data in enumerate(buffers):
-            source = Reader(data, offsets[i])
+            source = BinaryReader(data, offsets[i])
             partial = algebra.read(source)
             merged = partial if i == 0 else algebra.merge(merged, partial)
             offsets[i] = source.offset
-        return finished(algebra, merged)
+        return finish_partial(algebra, merged)
 
     return finish
 
 
-def _count(buffers: list[bytes], offsets: list[int]) -> Finished:
+def _count(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     total = 0
     for i, data in enumerate(buffers):
         offset = offsets[i]
         count = data[offset] - _ZERO
         offsets[i] = offset + 1
         if count >= _SMALL:
-            count, offsets[i] = _large(data, offset)
+            count, offsets[i] = _read_large_int(data, offset)
         total += count
     return (total, "value") if total else (0, "empty")
 
 
-def _int_sum(buffers: list[bytes], offsets: list[int]) -> Finished:
+def _int_sum(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     count, total = _int_parts(buffers, offsets)
     if not count:
         return _EMPTY
     try:
-        return checked_int(total), "value"
+        return check_int64(total), "value"
     except ValueStateError:
         return _ERROR
 
 
-def _int_mean(buffers: list[bytes], offsets: list[int]) -> Finished:
+def _int_mean(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     count, total = _int_parts(buffers, offsets)
     return (exact.ratio(total, count), "value") if count else _EMPTY
 
@@ -118,21 +118,21 @@ def _int_parts(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
         count = data[offset] - _ZERO
         offset += 1
         if count >= _SMALL:
-            count, offset = _large(data, offset - 1)
+            count, offset = _read_large_int(data, offset - 1)
         subtotal = data[offset] - _ZERO
         offset += 1
         if subtotal >= _SMALL:
-            subtotal, offset = _large(data, offset - 1)
+            subtotal, offset = _read_large_int(data, offset - 1)
         offsets[i] = offset
         counts += count
         total += subtotal
     return counts, total
 
 
-def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
-    fallback = _by_algebra(algebra)
+def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finisher:
+    fallback = _generic_finisher(algebra)
 
-    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
         counts = total = low = 0
         for i, data in enumerate(buffers):
@@ -140,18 +140,18 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
             count = data[offset] - _ZERO
             offset += 1
             if count >= _SMALL:
-                count, offset = _large(data, offset - 1)
+                count, offset = _read_large_int(data, offset - 1)
             mantissa = data[offset] - _ZERO
             offset += 1
             if _SMALL <= mantissa < _LONG:  # the common case, inlined for speed
                 end = offset + mantissa - _SMALL
                 mantissa, offset = _from_bytes(data[offset:end], "little", signed=True), end
             elif mantissa == _LONG:
-                mantissa, offset = _large(data, offset - 1)
+                mantissa, offset = _read_large_int(data, offset - 1)
             exponent = data[offset] - _ZERO
             offset += 1
             if exponent >= _SMALL:
-                exponent, offset = _large(data, offset - 1)
+                exponent, offset = _read_large_int(data, offset - 1)
             if data[offset] != _ZERO:  # NaN or an infinity
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
@@ -168,10 +168,10 @@ def _float_sum(algebra: FloatSum, *, is_mean: bool) -> Finish:
     return finish
 
 
-def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finish:
-    fallback = _by_algebra(algebra)
+def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finisher:
+    fallback = _generic_finisher(algebra)
 
-    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
         best = None
         for i, data in enumerate(buffers):
@@ -194,10 +194,10 @@ def _extreme(algebra: Extreme, *, is_greatest: bool) -> Finish:
     return finish
 
 
-def _end(algebra: Ends, *, is_last: bool) -> Finish:
-    fallback = _by_algebra(algebra)
+def _first_or_last(algebra: Ends, *, is_last: bool) -> Finisher:
+    fallback = _generic_finisher(algebra)
 
-    def finish(buffers: list[bytes], offsets: list[int]) -> Finished:
+    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
         best, chosen = None, None
         for i, data in enumerate(buffers):
@@ -220,9 +220,9 @@ def _end(algebra: Ends, *, is_last: bool) -> Finish:
     return finish
 
 
-def _large(data: bytes, offset: int) -> tuple[int, int]:
+def _read_large_int(data: bytes, offset: int) -> tuple[int, int]:
     """An integer of more than one byte, and the offset after it."""
-    source = Reader(data, offset)
+    source = BinaryReader(data, offset)
     return source.whole(), source.offset
 
 
@@ -234,53 +234,53 @@ class GroupReader:
         self.number = number
         self.window, self.hop = group.window or 0, group.hop or 1
         self.members = [group.members[index] for index in indexes]
-        self._places = indexes
-        self._finishes = [finish_of(slots[i]) for i in group.members[: max(indexes) + 1]]
-        self._are_all = len(indexes) == len(group.members)
+        self._indexes = indexes
+        self._finishers = [finisher_for(slots[i]) for i in group.members[: max(indexes) + 1]]
+        self._reads_all = len(indexes) == len(group.members)
         algebras = [group.algebras[index] for index in indexes]
-        self._nothing: list[Finished] = [finished(a, a.empty()) for a in algebras]
+        self._empty_values: list[ValueAndState] = [finish_partial(a, a.empty()) for a in algebras]
         self._times = struct.Struct(f"<{len(group.members)}q")
 
-    def since(self, cells: Sequence[OpenCell], start: int) -> list[Finished]:
+    def since(self, cells: Sequence[OpenCell], start: int) -> list[ValueAndState]:
         """The values over the events from ``start`` (µs) on. Raises DamagedData."""
         buffers: list[bytes] = []
         offsets: list[int] = []
         try:
             for cell in cells:
-                cell.place_since(self.number, start, buffers, offsets)
-            return self._finished(buffers, offsets)
-        except _DAMAGED:
-            raise damaged() from None
+                cell.locate_since(self.number, start, buffers, offsets)
+            return self._finish_all(buffers, offsets)
+        except _DECODE_ERRORS:
+            raise damaged_partial_error() from None
 
     def whole(
         self, cells: Sequence[OpenCell], q: int, ttl: int | None
-    ) -> tuple[list[Finished], int]:
+    ) -> tuple[list[ValueAndState], int]:
         """Returns the unwindowed values at ``q``, and the time (µs) of the next TTL expiry."""
         buffers: list[bytes] = []
         offsets: list[int] = []
         for cell in cells:
-            cell.place_whole(self.number, buffers, offsets)
+            cell.locate_unwindowed(self.number, buffers, offsets)
         if not buffers:
-            return self._nothing, FOREVER
+            return self._empty_values, FOREVER
         try:
             newest = () if ttl is None else self._newest(buffers, offsets)
-            values = self._finished(buffers, [offset + self._times.size for offset in offsets])
-        except _DAMAGED:
-            raise damaged() from None
-        return (values, FOREVER) if ttl is None else self._unexpired(values, newest, q, ttl)
+            values = self._finish_all(buffers, [offset + self._times.size for offset in offsets])
+        except _DECODE_ERRORS:
+            raise damaged_partial_error() from None
+        return (values, FOREVER) if ttl is None else self._apply_ttl(values, newest, q, ttl)
 
-    def _finished(self, buffers: list[bytes], offsets: list[int]) -> list[Finished]:
+    def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
         if not buffers:
-            return self._nothing
-        values = [finish(buffers, offsets) for finish in self._finishes]
+            return self._empty_values
+        values = [finish(buffers, offsets) for finish in self._finishers]
         for data, offset in zip(buffers, offsets, strict=True):
             if offset > len(data):
-                raise damaged()
-        return values if self._are_all else [values[index] for index in self._places]
+                raise damaged_partial_error()
+        return values if self._reads_all else [values[index] for index in self._indexes]
 
-    def _unexpired(
-        self, values: list[Finished], newest: Sequence[int], q: int, ttl: int
-    ) -> tuple[list[Finished], int]:
+    def _apply_ttl(
+        self, values: list[ValueAndState], newest: Sequence[int], q: int, ttl: int
+    ) -> tuple[list[ValueAndState], int]:
         """Marks the expired values. Returns all values and the time (µs) of the next expiry."""
         oldest = min(newest)
         if oldest != NEVER and q - oldest <= ttl:
@@ -297,4 +297,4 @@ class GroupReader:
     def _newest(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
         times = [self._times.unpack_from(*at) for at in zip(buffers, offsets, strict=True)]
         newest = times[0] if len(times) == 1 else tuple(map(max, *times))
-        return newest if self._are_all else [newest[index] for index in self._places]
+        return newest if self._reads_all else [newest[index] for index in self._indexes]

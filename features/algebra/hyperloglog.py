@@ -17,8 +17,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.algebra.bytes import Reader, Writer, damaged
-from tondo.features.algebra.collections import named_nan
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, damaged_partial_error
+from tondo.features.algebra.collections import nan_to_none
 from tondo.features.algebra.kinds import Algebra, Order, Partial
 
 Registers = NDArray[np.uint8]
@@ -26,11 +26,11 @@ Floats = NDArray[np.float64]
 
 _BITS = 12
 REGISTERS = 1 << _BITS
-_REST = 64 - _BITS
-RANKS = _REST + 2
+_RANK_BITS = 64 - _BITS
+RANKS = _RANK_BITS + 2
 """A register holds 0 (no value) to 53."""
 _PAIR = np.dtype([("register", "<u2"), ("rank", "u1")])
-_SPARSE = REGISTERS // _PAIR.itemsize
+_MAX_SPARSE_REGISTERS = REGISTERS // _PAIR.itemsize
 """Up to this many registers are stored as pairs, which then take no more space than all ranks."""
 _ALPHA = 0.7213475204444817  # 1 / (2 ln 2)
 
@@ -42,45 +42,45 @@ class HyperLogLog(Algebra):
         return b""
 
     def add(self, partial: Partial, value: Any, order: Order) -> Partial:
-        register, rank = place_of(value)
-        registers = _opened(partial)
+        register, rank = register_and_rank(value)
+        registers = _unpack(partial)
         if registers[register] >= rank:
             return partial
         registers[register] = rank
-        return _packed(registers)
+        return _pack(registers)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         if not a or not b:
             return a or b
-        return _packed(np.maximum(_opened(a), _opened(b)))
+        return _pack(np.maximum(_unpack(a), _unpack(b)))
 
     def finish(self, partial: Partial) -> int:
         if not partial:
             return 0
-        counts = np.bincount(_opened(partial), minlength=RANKS)
+        counts = np.bincount(_unpack(partial), minlength=RANKS)
         return int(estimates(counts[np.newaxis, :])[0])
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.raw(partial)
 
-    def read(self, data: Reader) -> Partial:
-        return _checked(data.raw())
+    def read(self, data: BinaryReader) -> Partial:
+        return _validate(data.raw())
 
 
-def place_of(value: Any) -> tuple[int, int]:
+def register_and_rank(value: Any) -> tuple[int, int]:
     """Hashes a value to a register and a rank; rank n ≥ 1 has probability 2⁻ⁿ."""
-    out = Writer()
-    out.value(named_nan(value))
+    out = BinaryWriter()
+    out.value(nan_to_none(value))
     number = int.from_bytes(blake2b(out.done(), digest_size=8).digest(), "big")
-    rest = number & ((1 << _REST) - 1)
-    return number >> _REST, _REST - rest.bit_length() + 1
+    rest = number & ((1 << _RANK_BITS) - 1)
+    return number >> _RANK_BITS, _RANK_BITS - rest.bit_length() + 1
 
 
 def estimates(counts: NDArray[np.int64]) -> NDArray[np.int64]:
     """Estimates a distinct count from each row, a histogram of register ranks 0 to 53."""
     histograms = counts.astype(np.float64)
     total = REGISTERS * _tau(1.0 - histograms[:, -1] / REGISTERS)
-    for rank in range(_REST, 0, -1):
+    for rank in range(_RANK_BITS, 0, -1):
         total = 0.5 * (total + histograms[:, rank])
     total = total + REGISTERS * _sigma(histograms[:, 0] / REGISTERS)
     return np.floor(_ALPHA * REGISTERS * REGISTERS / total + 0.5).astype(np.int64)
@@ -106,7 +106,7 @@ def _tau(x: Floats) -> Floats:
     return np.where(edge, 0.0, total / 3.0)
 
 
-def _opened(partial: bytes) -> Registers:
+def _unpack(partial: bytes) -> Registers:
     if len(partial) == REGISTERS:
         return np.frombuffer(partial, dtype=np.uint8).copy()
     pairs = np.frombuffer(partial, dtype=_PAIR)
@@ -115,23 +115,23 @@ def _opened(partial: bytes) -> Registers:
     return registers
 
 
-def _packed(registers: Registers) -> bytes:
+def _pack(registers: Registers) -> bytes:
     numbers = np.flatnonzero(registers)
-    if len(numbers) > _SPARSE:
+    if len(numbers) > _MAX_SPARSE_REGISTERS:
         return registers.tobytes()
     pairs = np.empty(len(numbers), dtype=_PAIR)
     pairs["register"], pairs["rank"] = numbers, registers[numbers]
     return pairs.tobytes()
 
 
-def _checked(partial: bytes) -> bytes:
+def _validate(partial: bytes) -> bytes:
     if len(partial) != REGISTERS:
         pairs, remainder = divmod(len(partial), _PAIR.itemsize)
-        if remainder or pairs > _SPARSE:
-            raise damaged()
+        if remainder or pairs > _MAX_SPARSE_REGISTERS:
+            raise damaged_partial_error()
         if (np.frombuffer(partial, dtype=_PAIR)["register"] >= REGISTERS).any():
-            raise damaged()
-    registers = _opened(partial)
-    if registers.max(initial=0) >= RANKS or _packed(registers) != partial:
-        raise damaged()
+            raise damaged_partial_error()
+    registers = _unpack(partial)
+    if registers.max(initial=0) >= RANKS or _pack(registers) != partial:
+        raise damaged_partial_error()
     return partial

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from tondo.features.algebra import exact
-from tondo.features.algebra.bytes import Reader, Writer
-from tondo.features.algebra.exact import NO_SPECIALS, ZERO, Scaled, Specials
-from tondo.features.language.scalar_functions import checked_int
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.exact import NO_SPECIALS, ZERO, NonFiniteCounts, ScaledInt
+from tondo.features.language.scalar_functions import check_int64
 
 Order = tuple[int, int, Any]
 """The sort key of an event: event time and available time (µs), and its sequence."""
@@ -40,11 +40,11 @@ class Algebra(Protocol):
         """Returns the final value. Raises ValueStateError if its state is ``error``."""
         ...
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         """Writes a partial in its canonical binary form."""
         ...
 
-    def read(self, data: Reader) -> Partial:
+    def read(self, data: BinaryReader) -> Partial:
         """Reads a partial that ``write`` encoded."""
         ...
 
@@ -64,10 +64,10 @@ class Count(Algebra):
     def finish(self, partial: int) -> int:
         return partial
 
-    def write(self, partial: int, out: Writer) -> None:
+    def write(self, partial: int, out: BinaryWriter) -> None:
         out.whole(partial)
 
-    def read(self, data: Reader) -> int:
+    def read(self, data: BinaryReader) -> int:
         return data.whole()
 
 
@@ -91,13 +91,13 @@ class IntSum(Algebra):
         count, total = partial
         if count == 0:
             return None
-        return exact.ratio(total, count) if self._mean else checked_int(total)
+        return exact.ratio(total, count) if self._mean else check_int64(total)
 
-    def write(self, partial: tuple[int, int], out: Writer) -> None:
-        out.wholes(*partial)
+    def write(self, partial: tuple[int, int], out: BinaryWriter) -> None:
+        out.integers(*partial)
 
-    def read(self, data: Reader) -> tuple[int, int]:
-        count, total = data.wholes(2)
+    def read(self, data: BinaryReader) -> tuple[int, int]:
+        count, total = data.integers(2)
         return count, total
 
 
@@ -107,17 +107,17 @@ class FloatSum(Algebra):
     def __init__(self, kind: str) -> None:
         self._mean = kind == "mean"
 
-    def empty(self) -> tuple[int, Scaled, Specials]:
+    def empty(self) -> tuple[int, ScaledInt, NonFiniteCounts]:
         return 0, ZERO, NO_SPECIALS
 
     def add(self, partial: Partial, value: float, order: Order) -> Partial:
         count, total, specials = partial
         if math.isfinite(value):
-            return count + 1, exact.plus(total, scaled(value)), specials
+            return count + 1, exact.plus(total, to_scaled_int(value)), specials
         return count + 1, total, with_special(specials, value)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        return a[0] + b[0], exact.plus(a[1], b[1]), both_specials(a[2], b[2])
+        return a[0] + b[0], exact.plus(a[1], b[1]), merge_specials(a[2], b[2])
 
     def finish(self, partial: Partial) -> float | None:
         """The sum or mean, rounded once."""
@@ -129,13 +129,13 @@ class FloatSum(Algebra):
             return special
         return exact.ratio(total.mantissa, count if self._mean else 1, total.exponent)
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         count, total, specials = partial
-        out.wholes(count, *total, *written_specials(specials))
+        out.integers(count, *total, *encode_specials(specials))
 
-    def read(self, data: Reader) -> Partial:
-        count, mantissa, exponent, special = data.wholes(4)
-        return count, Scaled(mantissa, exponent), read_specials(data, special)
+    def read(self, data: BinaryReader) -> Partial:
+        count, mantissa, exponent, special = data.integers(4)
+        return count, ScaledInt(mantissa, exponent), read_specials(data, special)
 
 
 class Variance(Algebra):
@@ -154,13 +154,13 @@ class Variance(Algebra):
         count, total, squares, specials = partial
         if isinstance(value, float) and not math.isfinite(value):
             return count + 1, total, squares, with_special(specials, value)
-        term = scaled(value)
-        square = Scaled(term.mantissa * term.mantissa, 2 * term.exponent)
+        term = to_scaled_int(value)
+        square = ScaledInt(term.mantissa * term.mantissa, 2 * term.exponent)
         return count + 1, exact.plus(total, term), exact.plus(squares, square), specials
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         total, squares = exact.plus(a[1], b[1]), exact.plus(a[2], b[2])
-        return a[0] + b[0], total, squares, both_specials(a[3], b[3])
+        return a[0] + b[0], total, squares, merge_specials(a[3], b[3])
 
     def finish(self, partial: Partial) -> float | None:
         """The variance or its root; None below two values, NaN if one is not finite."""
@@ -172,13 +172,13 @@ class Variance(Algebra):
         variance = exact.variance(count, total, squares)
         return math.sqrt(variance) if self._root else variance
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         count, total, squares, specials = partial
-        out.wholes(count, *total, *squares, *written_specials(specials))
+        out.integers(count, *total, *squares, *encode_specials(specials))
 
-    def read(self, data: Reader) -> Partial:
-        count, *sums, special = data.wholes(6)
-        return count, Scaled(*sums[:2]), Scaled(*sums[2:]), read_specials(data, special)
+    def read(self, data: BinaryReader) -> Partial:
+        count, *sums, special = data.integers(6)
+        return count, ScaledInt(*sums[:2]), ScaledInt(*sums[2:]), read_specials(data, special)
 
 
 class Extreme(Algebra):
@@ -203,10 +203,10 @@ class Extreme(Algebra):
     def finish(self, partial: tuple[Any, ...]) -> Any:
         return partial[0] if partial else None
 
-    def write(self, partial: tuple[Any, ...], out: Writer) -> None:
+    def write(self, partial: tuple[Any, ...], out: BinaryWriter) -> None:
         out.value(partial[0] if partial else None)
 
-    def read(self, data: Reader) -> tuple[Any, ...]:
+    def read(self, data: BinaryReader) -> tuple[Any, ...]:
         value = data.value()
         return () if value is None else (value,)
 
@@ -250,14 +250,14 @@ class Ends(Algebra):
             return self._unpack(partial[0][3])
         return partial[0][3] if self._single else [event[3] for event in partial]
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.whole(len(partial))
         for time, available, sequence, value in partial:
             out.times(time, available)
             out.value(sequence)
             out.value(value)
 
-    def read(self, data: Reader) -> Partial:
+    def read(self, data: BinaryReader) -> Partial:
         size = data.whole()
         return (data.event(),) if size == 1 else tuple([data.event() for _ in range(size)])
 
@@ -280,30 +280,30 @@ class TopK(Algebra):
     def finish(self, partial: Partial) -> list[Any] | None:
         return list(partial) or None
 
-    def write(self, partial: Partial, out: Writer) -> None:
+    def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.value(list(partial))
 
-    def read(self, data: Reader) -> Partial:
+    def read(self, data: BinaryReader) -> Partial:
         return tuple(data.value())
 
 
-def scaled(value: float) -> Scaled:
+def to_scaled_int(value: float) -> ScaledInt:
     """A finite number as a scaled integer."""
     numerator, denominator = value.as_integer_ratio()
-    return exact.normal(numerator, 1 - denominator.bit_length())
+    return exact.normalize(numerator, 1 - denominator.bit_length())
 
 
-def with_special(specials: Specials, value: float) -> Specials:
+def with_special(specials: NonFiniteCounts, value: float) -> NonFiniteCounts:
     """The counts with one more NaN or infinity."""
     kind = "nan" if value != value else "plus" if value > 0 else "minus"
     return specials._replace(**{kind: getattr(specials, kind) + 1})
 
 
-def both_specials(a: Specials, b: Specials) -> Specials:
+def merge_specials(a: NonFiniteCounts, b: NonFiniteCounts) -> NonFiniteCounts:
     """Adds two sets of NaN and infinity counts."""
     if a is NO_SPECIALS or b is NO_SPECIALS:
         return b if a is NO_SPECIALS else a
-    return Specials(a.nan + b.nan, a.plus + b.plus, a.minus + b.minus)
+    return NonFiniteCounts(a.nan + b.nan, a.plus + b.plus, a.minus + b.minus)
 
 
 def is_nan(value: Any) -> bool:
@@ -323,11 +323,11 @@ def event_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
     return time, available, sequence_key, value_key(value)
 
 
-def written_specials(value: Specials) -> tuple[int, ...]:
+def encode_specials(value: NonFiniteCounts) -> tuple[int, ...]:
     """Encodes NaN and infinity counts: 0 if there are none, otherwise 1 and the three counts."""
     return (0,) if value is NO_SPECIALS or value == NO_SPECIALS else (1, *value)
 
 
-def read_specials(data: Reader, marker: int) -> Specials:
+def read_specials(data: BinaryReader, marker: int) -> NonFiniteCounts:
     """Reads the NaN and infinity counts, which are only stored if ``marker`` is not 0."""
-    return Specials(*data.wholes(3)) if marker else NO_SPECIALS
+    return NonFiniteCounts(*data.integers(3)) if marker else NO_SPECIALS

@@ -20,21 +20,21 @@ from tondo.features.values.dtypes import DType
 _SIGN, _REST = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
 _NULL, _NAN = 0, 1
 """Both sort below every other float."""
-_WHOLE = np.dtype([("valid", "u1"), ("number", ">u8")])
-_TEXT, _NO_TEXT, _ZERO, _END = b"\2", b"\1", b"\0\xff", b"\0\1"
+_NULLABLE_INT = np.dtype([("valid", "u1"), ("number", ">u8")])
+_STRING_TAG, _NULL_TAG, _ZERO, _END = b"\2", b"\1", b"\0\xff", b"\0\1"
 """The first byte of a string and of a null, an escaped zero byte, and the end of an element."""
 
 
-def packed(lists: pa.Array) -> list[bytes | None]:
+def pack_lists(lists: pa.Array) -> list[bytes | None]:
     """The packed form of every list; None for null."""
     sizes = pc.list_value_length(lists).fill_null(0).to_numpy(zero_copy_only=False)
     ends = np.concatenate([[0], np.cumsum(sizes, dtype=np.int64)])
     items = lists.flatten()
     if pa.types.is_string(items.type):
-        texts = [_packed_text(text) for text in items.to_pylist()]
+        texts = [_pack_string(text) for text in items.to_pylist()]
         encodings = [b"".join(texts[start:end]) for start, end in pairwise(ends.tolist())]
     else:
-        numbers = _packed_floats(items) if pa.types.is_floating(items.type) else _packed_ints(items)
+        numbers = _pack_floats(items) if pa.types.is_floating(items.type) else _pack_ints(items)
         data, width = numbers.tobytes(), numbers.itemsize
         encodings = [data[start:end] for start, end in pairwise((ends * width).tolist())]
     valid = lists.is_valid().to_pylist()
@@ -43,26 +43,30 @@ def packed(lists: pa.Array) -> list[bytes | None]:
 
 def sortable(values: pa.Array) -> pa.Array:
     """The values, with lists in their packed form, because Arrow cannot sort lists."""
-    return pa.array(packed(values), pa.large_binary()) if pa.types.is_list(values.type) else values
+    return (
+        pa.array(pack_lists(values), pa.large_binary()) if pa.types.is_list(values.type) else values
+    )
 
 
 def unpacker(dtype: DType) -> Callable[[bytes], list[Any]]:
     """The function that unpacks lists of a type; times are in µs."""
-    return _UNPACK.get(dtype, _unpacked_ints)
+    return _UNPACK.get(dtype, _unpack_ints)
 
 
-def _packed_text(text: str | None) -> bytes:
+def _pack_string(text: str | None) -> bytes:
     if text is None:
-        return _NO_TEXT + _END
-    return _TEXT + text.encode().replace(b"\0", _ZERO) + _END
+        return _NULL_TAG + _END
+    return _STRING_TAG + text.encode().replace(b"\0", _ZERO) + _END
 
 
-def _unpacked_texts(data: bytes) -> list[Any]:
+def _unpack_strings(data: bytes) -> list[Any]:
     texts = data.split(_END)[:-1]
-    return [None if text == _NO_TEXT else text[1:].replace(_ZERO, b"\0").decode() for text in texts]
+    return [
+        None if text == _NULL_TAG else text[1:].replace(_ZERO, b"\0").decode() for text in texts
+    ]
 
 
-def _packed_floats(items: pa.Array) -> npt.NDArray[Any]:
+def _pack_floats(items: pa.Array) -> npt.NDArray[Any]:
     """The bits of floats in an order-preserving form; −0.0 becomes 0.0."""
     values = items.fill_null(0.0).to_numpy(zero_copy_only=False) + 0.0
     bits = values.view(np.uint64)
@@ -72,7 +76,7 @@ def _packed_floats(items: pa.Array) -> npt.NDArray[Any]:
     return forms
 
 
-def _unpacked_floats(data: bytes) -> list[Any]:
+def _unpack_floats(data: bytes) -> list[Any]:
     form = np.frombuffer(data, ">u8").astype(np.uint64)
     values: list[Any] = np.where(form & _SIGN, form & _REST, ~form).view(np.float64).tolist()
     for index in np.flatnonzero(form == _NULL).tolist():
@@ -80,9 +84,9 @@ def _unpacked_floats(data: bytes) -> list[Any]:
     return values
 
 
-def _packed_ints(items: pa.Array) -> npt.NDArray[Any]:
+def _pack_ints(items: pa.Array) -> npt.NDArray[Any]:
     """Packs integers, times and booleans; a leading byte distinguishes null from numbers."""
-    encodings = np.zeros(len(items), dtype=_WHOLE)
+    encodings = np.zeros(len(items), dtype=_NULLABLE_INT)
     is_valid = items.is_valid().to_numpy(zero_copy_only=False)
     numbers = items.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
     encodings["valid"] = is_valid
@@ -90,8 +94,8 @@ def _packed_ints(items: pa.Array) -> npt.NDArray[Any]:
     return encodings
 
 
-def _unpacked_ints(data: bytes) -> list[Any]:
-    form = np.frombuffer(data, _WHOLE)
+def _unpack_ints(data: bytes) -> list[Any]:
+    form = np.frombuffer(data, _NULLABLE_INT)
     numbers = (form["number"].astype(np.uint64) ^ _SIGN).view(np.int64).tolist()
     return [
         number if valid else None
@@ -99,12 +103,12 @@ def _unpacked_ints(data: bytes) -> list[Any]:
     ]
 
 
-def _unpacked_bools(data: bytes) -> list[Any]:
-    return [None if number is None else bool(number) for number in _unpacked_ints(data)]
+def _unpack_bools(data: bytes) -> list[Any]:
+    return [None if number is None else bool(number) for number in _unpack_ints(data)]
 
 
 _UNPACK: dict[DType, Callable[[bytes], list[Any]]] = {
-    "list<bool>": _unpacked_bools,
-    "list<float>": _unpacked_floats,
-    "list<str>": _unpacked_texts,
+    "list<bool>": _unpack_bools,
+    "list<float>": _unpack_floats,
+    "list<str>": _unpack_strings,
 }

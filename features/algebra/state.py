@@ -23,22 +23,22 @@ from dataclasses import dataclass
 from itertools import accumulate, zip_longest
 from typing import Any
 
-from tondo.features.algebra.bytes import Reader, Writer
-from tondo.features.algebra.compiled import FAILED, CompiledAggregation, Group, Slots
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.compiled import FAILED, AggregationGroup, CompiledAggregation, Slots
 from tondo.features.algebra.kinds import Algebra, Order, Partial
-from tondo.features.algebra.view import Row
+from tondo.features.algebra.view import EventRow
 from tondo.features.errors import DamagedData
 from tondo.features.values.windows import floor_to, window_start
 
 FORMAT, HEAD_FORMAT = 1, 2
 """The formats of a tail's cell and of a head's, which stores the latest hop separately."""
 NEVER = -(1 << 63)
-_AGAIN = "Materialize the view again."
-_HOP_BYTES, _PLACE_BYTES = 8, 4
-_PLACE = struct.Struct("<I")
-_EARLIEST = struct.Struct("<Iq")
+_HINT = "Materialize the view again."
+_HOP_BYTES, _OFFSET_BYTES = 8, 4
+_OFFSET = struct.Struct("<I")
+_HOPS_HEADER = struct.Struct("<Iq")
 """The number of hops, and the first of them."""
-Waiting = list[tuple[Order, tuple[Any, ...]]]
+FutureEvents = list[tuple[Order, tuple[Any, ...]]]
 Tiles = Sequence[dict[int, Partial]]
 """Partials, indexed by aggregation and then by hop start (µs)."""
 
@@ -55,10 +55,10 @@ class EntityState:
         self._slots = slots
         self.newest = NEVER
         self.tiles: list[dict[int, Partial]] = [{} for _ in slots]
-        self.waiting: Waiting = []
-        self._closed: dict[int, Closed] = {}
+        self.waiting: FutureEvents = []
+        self._closed: dict[int, ClosedHops] = {}
 
-    def add(self, row: Row) -> None:
+    def add(self, row: EventRow) -> None:
         """Adds an event; it waits if its event time is after its available_at."""
         time, available, _ = row.order
         self.newest = max(self.newest, available)
@@ -70,7 +70,7 @@ class EntityState:
     def merge(self, number: int, hop: int, tile: Partial) -> None:
         """Merges a tile into the tile of aggregation ``number`` for a hop (µs)."""
         tiles, slot = self.tiles[number], self._slots[number]
-        self._change(number, hop)
+        self._invalidate(number, hop)
         existing = tiles.get(hop)
         if existing is None:
             tiles[hop] = tile
@@ -108,10 +108,10 @@ class EntityState:
         for number, value in enumerate(values):
             if value is not None:
                 slot = self._slots[number]
-                self._change(number, 0 if slot.hop is None else floor_to(order[0], slot.hop))
+                self._invalidate(number, 0 if slot.hop is None else floor_to(order[0], slot.hop))
                 add_to_tiles(slot, self.tiles[number], value, order)
 
-    def _change(self, number: int, hop: int) -> None:
+    def _invalidate(self, number: int, hop: int) -> None:
         """Drops the cached bytes of a group if a hop other than the latest is about to change."""
         if self._closed:
             group = self._slots.places[number][0]
@@ -125,7 +125,9 @@ class EntityState:
 
     def pack_head(self) -> bytes:
         """Packs the state as a head cell, whose format is cheap to rewrite."""
-        return self._cell(HEAD_FORMAT, [self._open(n) for n in range(len(self._slots.groups))])
+        return self._cell(
+            HEAD_FORMAT, [self._pack_head_group(n) for n in range(len(self._slots.groups))]
+        )
 
     def _cell(self, kind: int, blocks: list[bytes]) -> bytes:
         blocks.append(_pack_waiting(self.waiting))
@@ -133,33 +135,33 @@ class EntityState:
         starts = accumulate(map(len, blocks[:-1]), initial=header.size)
         return header.pack(kind, len(blocks), *starts) + b"".join(blocks)
 
-    def _open(self, number: int) -> bytes:
+    def _pack_head_group(self, number: int) -> bytes:
         group = self._slots.groups[number]
         if group.hop is None:
-            return _pack_whole(group, self.tiles)
-        closed, out = self._closed_of(number), Writer()
+            return _pack_unwindowed(group, self.tiles)
+        closed, out = self._closed_hops(number), BinaryWriter()
         if closed.latest is not None:
             for index, algebra in zip(group.members, group.algebras, strict=True):
                 tile = self.tiles[index].get(closed.latest)
                 algebra.write(algebra.empty() if tile is None else tile, out)
         return closed.packed + out.done()
 
-    def _closed_of(self, number: int) -> Closed:
+    def _closed_hops(self, number: int) -> ClosedHops:
         closed = self._closed.get(number)
         if closed is None:
-            closed = self._closed[number] = close(self._slots.groups[number], self.tiles)
+            closed = self._closed[number] = pack_closed_hops(self._slots.groups[number], self.tiles)
         return closed
 
     def dump(self) -> bytes:
         """Serializes the full state for a checkpoint."""
-        out = Writer()
+        out = BinaryWriter()
         out.time(self.newest)
         for index, (slot, tiles) in enumerate(zip(self._slots, self.tiles, strict=True)):
             out.whole(len(tiles))
             latest: int | None = 0
             if slot.hop is not None:
                 number, member_index = self._slots.places[index]
-                closed = self._closed_of(number)
+                closed = self._closed_hops(number)
                 latest = closed.latest
                 out.written(closed.dumped[member_index])
             if latest is not None and latest in tiles:
@@ -171,7 +173,7 @@ class EntityState:
     @classmethod
     def load(cls, slots: Slots, data: bytes) -> EntityState:
         """Restores the state from ``dump``. Raises DamagedData."""
-        state, source = cls(slots), Reader(data)
+        state, source = cls(slots), BinaryReader(data)
         state.newest = source.time()
         for slot, tiles in zip(slots, state.tiles, strict=True):
             for _ in range(source.whole()):
@@ -190,7 +192,10 @@ def add_to_tiles(
     """
     if slot.hop is None:
         existing, newest = tiles.get(0) or (slot.algebra.empty(), NEVER)
-        tiles[0] = (slot.algebra.add(existing, value, order), newest_of(newest, value, order))
+        tiles[0] = (
+            slot.algebra.add(existing, value, order),
+            newest_event_time(newest, value, order),
+        )
         return
     hop = floor_to(order[0], slot.hop)
     existing = tiles.get(hop)
@@ -199,7 +204,7 @@ def add_to_tiles(
     )
 
 
-def newest_of(newest: int, value: Any, order: Order) -> int:
+def newest_event_time(newest: int, value: Any, order: Order) -> int:
     """The newest event time (µs) after adding a value; in a group, None does not count."""
     if isinstance(value, tuple) and value[1] is None:
         return newest
@@ -215,10 +220,10 @@ class OpenCell:
         try:
             cell_format, count, *blocks = slots.header.unpack_from(data)
         except struct.error:
-            raise DamagedData("a stored cell is truncated", _AGAIN) from None
+            raise DamagedData("a stored cell is truncated", _HINT) from None
         if count != len(blocks) or (cell_format != HEAD_FORMAT and cell_format != FORMAT):
             raise DamagedData(
-                "a stored cell belongs to another view or has an unknown format", _AGAIN
+                "a stored cell belongs to another view or has an unknown format", _HINT
             )
         self.slots = slots
         self._is_head = cell_format == HEAD_FORMAT
@@ -227,7 +232,7 @@ class OpenCell:
         self._decoded: dict[Any, Any] = {}
         waiting = blocks[-1]
         is_empty = data[waiting : waiting + 1] == _NONE_WAITING
-        self.waiting: Waiting = [] if is_empty else _read_waiting(Reader(data, waiting))
+        self.waiting: FutureEvents = [] if is_empty else _read_waiting(BinaryReader(data, waiting))
 
     def whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
         """The partials of a group without a window, and the newest event time in each (µs).
@@ -235,7 +240,7 @@ class OpenCell:
         None if the group is empty.
         """
         if number not in self._decoded:
-            self._decoded[number] = self._read_whole(number)
+            self._decoded[number] = self._read_unwindowed(number)
         decoded: tuple[list[Partial], tuple[int, ...]] | None = self._decoded[number]
         return decoded
 
@@ -248,8 +253,8 @@ class OpenCell:
         key = (number, index)
         parts: list[Partial] | None = self._decoded.get(key)
         if parts is None:
-            (offset,) = _PLACE.unpack_from(self._data, offset_table + _PLACE_BYTES * index)
-            source = Reader(self._data, offset_table + _PLACE_BYTES * len(hops) + offset)
+            (offset,) = _OFFSET.unpack_from(self._data, offset_table + _OFFSET_BYTES * index)
+            source = BinaryReader(self._data, offset_table + _OFFSET_BYTES * len(hops) + offset)
             algebras = self.slots.groups[number].algebras
             parts = [algebra.read(source) for algebra in algebras]
             if self._is_head and index + 1 < len(hops):
@@ -258,28 +263,30 @@ class OpenCell:
             self._decoded[key] = parts
         return parts
 
-    def place_since(
+    def locate_since(
         self, number: int, start: int, buffers: list[bytes], offsets: list[int]
     ) -> None:
         """Appends the bytes and offsets of the partials that ``since`` would merge, if any."""
         data, at = self._data, self._blocks[number]
-        if at + _PLACE_BYTES == self._blocks[number + 1]:
+        if at + _OFFSET_BYTES == self._blocks[number + 1]:
             return
-        count, earliest = _EARLIEST.unpack_from(data, at)
-        offset_table = at + _PLACE_BYTES + _HOP_BYTES * count
-        partials = offset_table + _PLACE_BYTES * count
+        count, earliest = _HOPS_HEADER.unpack_from(data, at)
+        offset_table = at + _OFFSET_BYTES + _HOP_BYTES * count
+        partials = offset_table + _OFFSET_BYTES * count
         index = 0
         if earliest < start:
-            index = bisect_left(_hops(data[at + _PLACE_BYTES : offset_table]), start)
+            index = bisect_left(_hops(data[at + _OFFSET_BYTES : offset_table]), start)
             if index == count:
                 return
         buffers.append(data)
-        offsets.append(partials + _PLACE.unpack_from(data, offset_table + _PLACE_BYTES * index)[0])
+        offsets.append(
+            partials + _OFFSET.unpack_from(data, offset_table + _OFFSET_BYTES * index)[0]
+        )
         if self._is_head and index + 1 < count:
             buffers.append(data)
-            offsets.append(partials + _PLACE.unpack_from(data, partials - _PLACE_BYTES)[0])
+            offsets.append(partials + _OFFSET.unpack_from(data, partials - _OFFSET_BYTES)[0])
 
-    def place_whole(self, number: int, buffers: list[bytes], offsets: list[int]) -> None:
+    def locate_unwindowed(self, number: int, buffers: list[bytes], offsets: list[int]) -> None:
         """Appends the bytes and offset of a group without a window, unless it is empty.
 
         The group's data starts with the newest event times.
@@ -289,11 +296,11 @@ class OpenCell:
             buffers.append(self._data)
             offsets.append(start)
 
-    def _read_whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
+    def _read_unwindowed(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
         start = self._blocks[number]
         if start == self._blocks[number + 1]:
             return None
-        source, algebras = Reader(self._data, start), self.slots.groups[number].algebras
+        source, algebras = BinaryReader(self._data, start), self.slots.groups[number].algebras
         newest = source.many_times(len(algebras))
         return [algebra.read(source) for algebra in algebras], newest
 
@@ -302,8 +309,8 @@ class OpenCell:
         at, data = self._blocks[number], self._data
         count = int.from_bytes(data[at : at + 4], "little")
         offset_table = at + 4 + _HOP_BYTES * count
-        if offset_table + _PLACE_BYTES * count > len(data):
-            raise DamagedData("a stored cell is truncated", _AGAIN)
+        if offset_table + _OFFSET_BYTES * count > len(data):
+            raise DamagedData("a stored cell is truncated", _HINT)
         hops = self._decoded[number] = _hops(data[at + 4 : offset_table]), offset_table
         return hops
 
@@ -314,15 +321,15 @@ def _hops(data: bytes) -> Sequence[int]:
     return struct.unpack(f"<{len(data) // _HOP_BYTES}q", data)
 
 
-def _pack_group(group: Group, tiles: Sequence[dict[int, Partial]]) -> bytes:
+def _pack_group(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) -> bytes:
     if group.hop is None:
-        return _pack_whole(group, tiles)
+        return _pack_unwindowed(group, tiles)
     hops = hops_of(group, tiles)
     return pack_hops(hops, suffixes(group, tiles, hops))
 
 
-def _pack_whole(group: Group, tiles: Sequence[dict[int, Partial]]) -> bytes:
-    out = Writer()
+def _pack_unwindowed(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) -> bytes:
+    out = BinaryWriter()
     member_tiles = [tiles[index].get(0) for index in group.members]
     if any(member_tiles):
         for tile in member_tiles:
@@ -332,13 +339,13 @@ def _pack_whole(group: Group, tiles: Sequence[dict[int, Partial]]) -> bytes:
     return out.done()
 
 
-def _pack_waiting(waiting: Waiting) -> bytes:
-    out = Writer()
+def _pack_waiting(waiting: FutureEvents) -> bytes:
+    out = BinaryWriter()
     _write_waiting(waiting, out)
     return out.done()
 
 
-def _write_tile(slot: CompiledAggregation, tile: Partial, out: Writer) -> None:
+def _write_tile(slot: CompiledAggregation, tile: Partial, out: BinaryWriter) -> None:
     if slot.hop is None:
         partial, newest = tile
         out.time(newest)
@@ -347,14 +354,14 @@ def _write_tile(slot: CompiledAggregation, tile: Partial, out: Writer) -> None:
         slot.algebra.write(tile, out)
 
 
-def _read_tile(slot: CompiledAggregation, source: Reader) -> Partial:
+def _read_tile(slot: CompiledAggregation, source: BinaryReader) -> Partial:
     if slot.hop is None:
         newest = source.time()
         return slot.algebra.read(source), newest
     return slot.algebra.read(source)
 
 
-def _write_waiting(waiting: Waiting, out: Writer) -> None:
+def _write_waiting(waiting: FutureEvents, out: BinaryWriter) -> None:
     out.whole(len(waiting))
     for order, values in sorted(waiting, key=lambda event: (event[0][:2], repr(event))):
         out.value(list(order))
@@ -363,14 +370,14 @@ def _write_waiting(waiting: Waiting, out: Writer) -> None:
             out.value("!" if value is FAILED else [value] if value is not None else None)
 
 
-def _read_waiting(source: Reader) -> Waiting:
+def _read_waiting(source: BinaryReader) -> FutureEvents:
     return [
         (tuple(source.value()), tuple(_read_value(source) for _ in range(source.whole())))
         for _ in range(source.whole())
     ]
 
 
-def _read_value(source: Reader) -> Any:
+def _read_value(source: BinaryReader) -> Any:
     value = source.value()
     if value is None:
         return None
@@ -384,7 +391,7 @@ _NONE_WAITING = _pack_waiting([])
 
 
 @dataclass(frozen=True, slots=True)
-class Closed:
+class ClosedHops:
     """The bytes of a group without its ``latest`` hop (µs; None if there are no tiles).
 
     Nearly every event belongs to the latest hop. The others are therefore packed once, and again
@@ -398,24 +405,24 @@ class Closed:
     dumped: tuple[bytes, ...]
 
 
-def close(group: Group, tiles: Tiles) -> Closed:
+def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
     """The bytes of a group that do not depend on its latest hop."""
     hops = hops_of(group, tiles)
     earlier = hops[:-1]
     packed = pack_hops(hops, suffixes(group, tiles, earlier))
     dumped = [
-        _dumped(algebra, tiles[index], earlier)
+        _dump_tiles(algebra, tiles[index], earlier)
         for index, algebra in zip(group.members, group.algebras, strict=True)
     ]
-    return Closed(hops[-1] if hops else None, packed, tuple(dumped))
+    return ClosedHops(hops[-1] if hops else None, packed, tuple(dumped))
 
 
-def hops_of(group: Group, tiles: Tiles) -> list[int]:
+def hops_of(group: AggregationGroup, tiles: Tiles) -> list[int]:
     """The hops in which a group has tiles, in order."""
     return sorted({hop for index in group.members for hop in tiles[index]})
 
 
-def suffixes(group: Group, tiles: Tiles, hops: Sequence[int]) -> list[bytes]:
+def suffixes(group: AggregationGroup, tiles: Tiles, hops: Sequence[int]) -> list[bytes]:
     """Returns the group's packed partials for each hop, merged with those of all later ``hops``."""
     if not hops:
         return []
@@ -449,15 +456,15 @@ def _suffixes(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) 
         tile = tiles.get(hop)
         merged = partial if tile is None else merge(tile, partial)
         if merged is not partial or not packed:
-            out = Writer()
+            out = BinaryWriter()
             write(merged, out)
             partial, packed = merged, out.done()
         suffixes.append(packed)
     return suffixes[::-1]
 
 
-def _dumped(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> bytes:
-    out = Writer()
+def _dump_tiles(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> bytes:
+    out = BinaryWriter()
     for hop in hops:
         if hop in tiles:
             out.whole(hop)

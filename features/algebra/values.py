@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.kinds import Algebra, Partial
-from tondo.features.algebra.state import NEVER, OpenCell, newest_of
+from tondo.features.algebra.state import NEVER, OpenCell, newest_event_time
 from tondo.features.errors import ValueStateError
 from tondo.features.values.windows import window_start
 
@@ -61,13 +61,13 @@ def _value(
         for order, values in cell.waiting:
             if start <= order[0] < q and values[index] is not None:
                 merged = algebra.add(merged, values[index], order)
-                newest = newest_of(newest, values[index], order)
+                newest = newest_event_time(newest, values[index], order)
     if slot.window is None and ttl is not None and newest != NEVER and q - newest > ttl:
         return EXPIRED
-    return finished(algebra, merged)
+    return finish_partial(algebra, merged)
 
 
-def finished(algebra: Algebra, partial: Partial) -> Value:
+def finish_partial(algebra: Algebra, partial: Partial) -> Value:
     """The result of a partial, with its state."""
     try:
         value = algebra.finish(partial)

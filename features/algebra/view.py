@@ -11,7 +11,13 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.compiled import Slots, Taken, compile_aggregation, plain, plain_values
+from tondo.features.algebra.compiled import (
+    AggregationInput,
+    Slots,
+    compile_aggregation,
+    plain_values,
+    to_plain_list,
+)
 from tondo.features.algebra.kinds import Order
 from tondo.features.algebra.lists import sortable
 from tondo.features.definitions.sources import Source
@@ -25,7 +31,7 @@ Mask = npt.NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class EventRow:
     """One event for one view: the entity's key, its sort key, and a value for each aggregation."""
 
     key: bytes
@@ -50,23 +56,25 @@ class ViewAlgebra:
         self.columns = view.columns_read(aggregations)
         self.is_joined = not view.source.joined.keys().isdisjoint(self.columns)
 
-    def take(self, events: pa.Table) -> list[Taken]:
+    def take(self, events: pa.Table) -> list[AggregationInput]:
         """Returns each aggregation's input from well-formed events, in slot order."""
         columns = typed_columns(events, self.source, self.columns)
         return [slot.take(columns, events.num_rows) for slot in self.slots]
 
-    def rows(self, events: pa.Table) -> Iterator[Row]:
+    def rows(self, events: pa.Table) -> Iterator[EventRow]:
         """Yields a row for each event with a non-null key. The events must be well-formed."""
         columns = typed_columns(events, self.source, self.columns)
         parts = [
             plain_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
         ]
         values = zip(*parts, strict=True) if parts else iter([()] * events.num_rows)
-        keys = zip(*(plain(columns[key], "") for key in self.view.entity.keys), strict=True)
-        for key, order, row in zip(keys, orders(columns, self.source), values, strict=True):
+        keys = zip(*(to_plain_list(columns[key], "") for key in self.view.entity.keys), strict=True)
+        for key, order, row in zip(
+            keys, event_sort_keys(columns, self.source), values, strict=True
+        ):
             name = key_bytes(key)
             if name is not None:
-                yield Row(name, order, row)
+                yield EventRow(name, order, row)
 
 
 def typed_columns(events: pa.Table, source: Source, names: Sequence[str]) -> dict[str, pa.Array]:
@@ -75,13 +83,13 @@ def typed_columns(events: pa.Table, source: Source, names: Sequence[str]) -> dic
     return {name: as_dtype(events.column(name), types[name]) for name in names}
 
 
-def orders(columns: Mapping[str, pa.Array], source: Source) -> Iterator[Order]:
+def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator[Order]:
     """The sort key of each event: (event time, available time, sequence)."""
-    times = plain(columns[source.event_time], "")
-    available = plain(columns[source.available_at], "")
+    times = to_plain_list(columns[source.event_time], "")
+    available = to_plain_list(columns[source.available_at], "")
     sequence: Sequence[Any] = [None] * len(times)
     if source.sequence is not None:
-        sequence = plain(columns[source.sequence], "")
+        sequence = to_plain_list(columns[source.sequence], "")
     return zip(times, available, sequence, strict=True)
 
 
@@ -91,18 +99,18 @@ def micros(column: pa.Array | pa.ChunkedArray) -> Times:
     return np.asarray(integers.to_numpy(zero_copy_only=False))
 
 
-def counting(events: pa.Table, source: Source) -> pa.Table:
+def valid_events(events: pa.Table, source: Source) -> pa.Table:
     """Returns the events that are well-formed and not late, deduplicated by id.
 
     Of events with the same id, the one with the lowest (available_at, event_time) counts. Ties are
     broken by their values, column by column in order of names. Null ids are not compared.
     """
-    events = in_time(events, source)
+    events = on_time_events(events, source)
     repeated = repeated_ids(events, source)
     return events if repeated is None else events.filter(pa.array(~repeated))
 
 
-def in_time(events: pa.Table, source: Source) -> pa.Table:
+def on_time_events(events: pa.Table, source: Source) -> pa.Table:
     """The events that are well-formed and not late."""
     if any(events.column(name).null_count for name in (source.event_time, source.available_at)):
         events = events.filter(well_formed(events, source))
@@ -135,14 +143,14 @@ def repeated_ids(events: pa.Table, source: Source) -> Mask | None:
     codes = id_codes(event_ids(events, source))
     if int(codes.max()) + 1 == np.count_nonzero(codes >= 0):
         return None
-    order = _by_id(events, source, codes)
+    order = _sort_by_id(events, source, codes)
     ordered = codes[order]
     repeated = np.zeros(len(order), dtype=bool)
     repeated[order[1:]] = (ordered[1:] == ordered[:-1]) & (ordered[1:] >= 0)
     return repeated
 
 
-def _by_id(events: pa.Table, source: Source, codes: Times) -> Times:
+def _sort_by_id(events: pa.Table, source: Source, codes: Times) -> Times:
     """Returns row indexes sorted by id, with the winning duplicate first."""
     keys = (micros(events.column(source.event_time)), micros(events.column(source.available_at)))
     order = np.lexsort((*keys, codes))

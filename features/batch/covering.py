@@ -73,12 +73,14 @@ def best(intervals: Intervals, ranks: Ints, k: int) -> Ints:
         if len(at_level):
             first, end = intervals.first[at_level], intervals.end[at_level] - (1 << level)
             cells = np.concatenate([first, end])
-            best = _merged(best, _by_cell(cells, np.tile(ranks[at_level], 2), intervals.size, k))
+            best = _merge_top_k(
+                best, _top_k_by_cell(cells, np.tile(ranks[at_level], 2), intervals.size, k)
+            )
         if level:
             half = 1 << (level - 1)
             shifted = np.full_like(best, -1)
             shifted[half:] = best[:-half]
-            best = _merged(best, shifted)
+            best = _merge_top_k(best, shifted)
     return best
 
 
@@ -86,7 +88,7 @@ def _log2(lengths: Ints) -> np.ndarray[tuple[int], np.dtype[np.int8]]:
     return (np.frexp(lengths.astype(np.float64))[1] - 1).astype(np.int8)
 
 
-def _merged(a: Ints, b: Ints) -> Ints:
+def _merge_top_k(a: Ints, b: Ints) -> Ints:
     if a.shape[1] == 1:
         return np.maximum(a, b)
     together = -np.sort(-np.concatenate([a, b], axis=1), axis=1)
@@ -94,7 +96,7 @@ def _merged(a: Ints, b: Ints) -> Ints:
     return -np.sort(-together, axis=1)[:, : a.shape[1]]
 
 
-def _by_cell(cells: Ints, ranks: Ints, size: int, k: int) -> Ints:
+def _top_k_by_cell(cells: Ints, ranks: Ints, size: int, k: int) -> Ints:
     by_cell = np.full((size, k), -1, dtype=np.int64)
     order = np.lexsort((-ranks, cells))
     cells, ranks = cells[order], ranks[order]

@@ -23,17 +23,17 @@ BITS = 26
 _MASK = (1 << BITS) - 1
 _SAFE_BITS = 62
 _FRACTION_BITS, _BIAS = 52, 1_075
-_HIDDEN = 1 << _FRACTION_BITS
-_BLOCK = 1 << 17
+_HIDDEN_BIT = 1 << _FRACTION_BITS
+_SPLIT_BATCH_SIZE = 1 << 17
 """Values to split per batch, chosen to fit in the CPU cache."""
-_NUMBERS = 1 << 14
+_ROUND_BATCH_SIZE = 1 << 14
 """Numbers to round per batch."""
-_KEPT = 6
+_SIGNIFICANT_DIGITS = 6
 """Digits that determine how a sum, or its quotient by up to 2**74, is rounded."""
 
 
 @dataclass(frozen=True, slots=True)
-class Whole:
+class ScaledIntegers:
     """A column of integer multiples of ``2**exponent``: value = Σ parts · 2**(26 · (place + i)).
 
     ``parts`` are columns by i; ``place`` is by value, or None if it is 0 everywhere. The sum of a
@@ -58,43 +58,43 @@ class Whole:
             yield column
 
 
-def whole_floats(values: Floats) -> Whole:
+def scale_floats(values: Floats) -> ScaledIntegers:
     """Converts finite floats to integer multiples of a common power of two."""
-    by_block = (_scale(values[block]) for block in blocks(len(values), _BLOCK))
+    by_block = (_scale(values[block]) for block in blocks(len(values), _SPLIT_BATCH_SIZE))
     scales = [scale for scale in by_block if scale is not None]
     if not scales:
-        return Whole((np.zeros(len(values), dtype=np.int64),), None, 0)
+        return ScaledIntegers((np.zeros(len(values), dtype=np.int64),), None, 0)
     lowest, top = min(s.lowest for s in scales), max(s.top for s in scales)
     if top - lowest + len(values).bit_length() <= _SAFE_BITS:
-        return Whole((np.ldexp(values, -lowest).astype(np.int64),), None, lowest)
+        return ScaledIntegers((np.ldexp(values, -lowest).astype(np.int64),), None, lowest)
     low = min(s.least for s in scales)
     parts = tuple(np.empty(len(values), dtype=np.int32) for _ in range(3))
     place = np.empty(len(values), dtype=np.int16)
-    for block in blocks(len(values), _BLOCK):
+    for block in blocks(len(values), _SPLIT_BATCH_SIZE):
         place[block] = _fill([part[block] for part in parts], values[block], low)
-    return Whole(parts, place if place.any() else None, low)
+    return ScaledIntegers(parts, place if place.any() else None, low)
 
 
-def whole_integers(values: Ints) -> Whole:
+def scale_integers(values: Ints) -> ScaledIntegers:
     """Wraps int64 values, splitting them into digits if their sum could overflow."""
     if not len(values):
-        return Whole((values,), None, 0)
+        return ScaledIntegers((values,), None, 0)
     greatest = max(int(values.max()), -int(values.min()))
     if greatest.bit_length() + len(values).bit_length() <= _SAFE_BITS:
-        return Whole((values,), None, 0)
-    return Whole(_three_digits(values), None, 0)
+        return ScaledIntegers((values,), None, 0)
+    return ScaledIntegers(_three_digits(values), None, 0)
 
 
-def squared(whole: Whole) -> Whole:
+def square_exactly(whole: ScaledIntegers) -> ScaledIntegers:
     """Returns the exact square of each value."""
     parts = whole.parts
     if len(parts) == 1:
         greatest = int(np.abs(parts[0]).max()) if len(parts[0]) else 0
         if 2 * greatest.bit_length() + len(parts[0]).bit_length() <= _SAFE_BITS:
-            return Whole((parts[0] * parts[0],), None, 2 * whole.exponent)
+            return ScaledIntegers((parts[0] * parts[0],), None, 2 * whole.exponent)
         parts = _three_digits(parts[0])
     place = None if whole.place is None else whole.place * np.int16(2)
-    return Whole(_square_digits(parts), place, 2 * whole.exponent)
+    return ScaledIntegers(_square_digits(parts), place, 2 * whole.exponent)
 
 
 class _Scale(NamedTuple):
@@ -124,8 +124,8 @@ def _split(values: Floats) -> tuple[Ints, Ints]:
     """Returns unsigned mantissas (< 2**53) and exponents: |value| = mantissa · 2**exponent."""
     bits = np.ascontiguousarray(values).view(np.int64)
     exponents = (bits >> _FRACTION_BITS) & 0x7FF
-    mantissas = bits & (_HIDDEN - 1)
-    mantissas += np.where(exponents > 0, _HIDDEN, 0)
+    mantissas = bits & (_HIDDEN_BIT - 1)
+    mantissas += np.where(exponents > 0, _HIDDEN_BIT, 0)
     return mantissas, np.maximum(exponents, 1) - _BIAS
 
 
@@ -153,7 +153,7 @@ def _square_digits(parts: Sequence[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.in
     """Squares three-digit numbers and returns the six result digits."""
     size = len(parts[0])
     digits = tuple(np.empty(size, dtype=np.int32) for _ in range(6))
-    for block in blocks(size, _BLOCK):
+    for block in blocks(size, _SPLIT_BATCH_SIZE):
         a, b, c = (part[block].astype(np.int64) for part in parts)
         terms = (a * a, 2 * a * b, 2 * a * c + b * b, 2 * b * c, c * c)
         carry = np.zeros(len(a), dtype=np.int64)
@@ -166,24 +166,24 @@ def _square_digits(parts: Sequence[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.in
 
 
 @dataclass(frozen=True, slots=True)
-class Settled:
+class SignedDigits:
     """Integers as a sign and digits from 0 to 2**26 − 1, lowest first, as (digits, numbers)."""
 
     digits: Ints
     negative: Mask
 
 
-def settled(columns: Sequence[Ints]) -> Settled:
+def resolve_carries(columns: Sequence[Ints]) -> SignedDigits:
     """Resolves carries: turns sums of digits, of any sign and below 2**62, into sign and digits."""
-    digits, carry = _carried(columns)
+    digits, carry = _propagate_carries(columns)
     negative = carry < 0
     if negative.any():
         signs = np.where(negative, -1, 1)
-        digits, _ = _carried([*(digits * signs), carry * signs])
-    return Settled(digits, negative)
+        digits, _ = _propagate_carries([*(digits * signs), carry * signs])
+    return SignedDigits(digits, negative)
 
 
-def _carried(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
+def _propagate_carries(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
     """Propagates carries. Returns non-negative digits and the final carry (0 or −1)."""
     digits = []
     carry = np.zeros_like(columns[0])
@@ -197,42 +197,44 @@ def _carried(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
     return np.stack(digits), carry
 
 
-def in_blocks(size: int, work: Callable[[slice], Floats]) -> Floats:
+def map_blocks(size: int, work: Callable[[slice], Floats]) -> Floats:
     """Calls ``work`` on successive slices of ``size`` items and concatenates the results."""
     floats = np.empty(size, dtype=np.float64)
-    for block in blocks(size, _NUMBERS):
+    for block in blocks(size, _ROUND_BATCH_SIZE):
         floats[block] = work(block)
     return floats
 
 
-def quotient(number: Settled, exponent: int, divisors: Sequence[Ints] = ()) -> Floats:
+def quotient(number: SignedDigits, exponent: int, divisors: Sequence[Ints] = ()) -> Floats:
     """Divides ``number · 2**exponent`` by all divisors, rounding only once.
 
     Each divisor must be between 1 and 2**37. Overflow yields ±inf.
     """
-    digits, place, rest = _leading(number.digits)
+    digits, place, rest = _leading_digits(number.digits)
     for divisor in divisors:
         rest |= _divide(digits, divisor)
-    size = _rounded(digits, exponent + BITS * place, rest)
+    size = _round_digits(digits, exponent + BITS * place, rest)
     return np.where(number.negative, -size, size)
 
 
-def _leading(digits: Ints) -> tuple[Ints, Ints, Mask]:
+def _leading_digits(digits: Ints) -> tuple[Ints, Ints, Mask]:
     """Extracts each number's most significant digits.
 
     Returns the digits, the position of the lowest one (possibly negative), and whether any
     discarded digit is nonzero.
     """
-    padded = np.concatenate([np.zeros((_KEPT, digits.shape[1]), dtype=np.int64), digits])
+    padded = np.concatenate(
+        [np.zeros((_SIGNIFICANT_DIGITS, digits.shape[1]), dtype=np.int64), digits]
+    )
     is_set = padded != 0
     top = len(padded) - 1 - np.argmax(is_set[::-1], axis=0)
-    top = np.maximum(top, _KEPT - 1)
-    rows = top - np.arange(_KEPT)[:, None]
+    top = np.maximum(top, _SIGNIFICANT_DIGITS - 1)
+    rows = top - np.arange(_SIGNIFICANT_DIGITS)[:, None]
     leading = np.take_along_axis(padded, rows, axis=0)
     below = np.logical_or.accumulate(is_set, axis=0)
     lowest = rows[-1]
     rest = (lowest > 0) & np.take_along_axis(below, np.maximum(lowest - 1, 0)[None], axis=0)[0]
-    return leading, lowest - _KEPT, rest
+    return leading, lowest - _SIGNIFICANT_DIGITS, rest
 
 
 def _divide(digits: Ints, divisor: Ints) -> Mask:
@@ -245,7 +247,7 @@ def _divide(digits: Ints, divisor: Ints) -> Mask:
     return np.asarray(remainder != 0)
 
 
-def _rounded(digits: Ints, exponent: Ints, rest: Mask) -> Floats:
+def _round_digits(digits: Ints, exponent: Ints, rest: Mask) -> Floats:
     """Rounds digits (most significant first) to floats, with ties to even.
 
     ``exponent`` applies to the lowest digit. ``rest`` is true where a nonzero remainder follows.
@@ -264,10 +266,10 @@ def _rounded(digits: Ints, exponent: Ints, rest: Mask) -> Floats:
     mantissa = (upper << shift) | (lower >> cut)
     rest |= (lower & ((1 << cut) - 1)) != 0
     with np.errstate(over="ignore"):  # beyond the range is infinite
-        return _scaled(mantissa | rest, exponent + BITS * (size - 4 - lead) + cut)
+        return _apply_exponent(mantissa | rest, exponent + BITS * (size - 4 - lead) + cut)
 
 
-def _scaled(mantissa: Ints, exponent: Ints) -> Floats:
+def _apply_exponent(mantissa: Ints, exponent: Ints) -> Floats:
     """Returns ``mantissa · 2**exponent``. Mantissas are 0 or 62 bits, ending in a sticky bit."""
     tiny = (mantissa != 0) & (exponent + _SAFE_BITS <= -1_022)
     if not tiny.any():

@@ -10,27 +10,27 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.collections import value_text
-from tondo.features.algebra.compiled import plain
-from tondo.features.algebra.hyperloglog import RANKS, REGISTERS, estimates, place_of
+from tondo.features.algebra.compiled import to_plain_list
+from tondo.features.algebra.hyperloglog import RANKS, REGISTERS, estimates, register_and_rank
 from tondo.features.batch import covering
-from tondo.features.batch.order import by_pair
+from tondo.features.batch.order import argsort_by_pair
 from tondo.features.batch.queries import Intervals, Ints
-from tondo.features.batch.sums import Finished
+from tondo.features.batch.sums import AggregateResult
 from tondo.features.language.aggregations import MAX_DISTINCT
 
-_AT_A_TIME = 4_096
+_BATCH_SIZE = 4_096
 
 
-def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished:
+def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts distinct values per query. A count above 10,000 is an error."""
     codes, _ = text_codes(values)
-    order, pair = by_pair(entities, codes)
-    counts = covering.count(_apart(intervals.chosen(order), pair))
+    order, pair = argsort_by_pair(entities, codes)
+    counts = covering.count(_remove_overlaps(intervals.chosen(order), pair))
     errors = counts > MAX_DISTINCT
-    return Finished(pa.array(counts, mask=errors), errors if errors.any() else None)
+    return AggregateResult(pa.array(counts, mask=errors), errors if errors.any() else None)
 
 
-def _apart(intervals: Intervals, pair: Ints) -> Intervals:
+def _remove_overlaps(intervals: Intervals, pair: Ints) -> Intervals:
     """Truncates intervals so that each (entity, value) pair covers a query at most once.
 
     The intervals must be sorted by pair, then by end.
@@ -44,16 +44,18 @@ def _apart(intervals: Intervals, pair: Ints) -> Intervals:
     return Intervals(intervals.first, np.maximum(intervals.first, end), intervals.size)
 
 
-def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished:
+def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Estimates the distinct count per query from HyperLogLog registers."""
     unique = values.unique()
     register_ranks = np.array(
-        [place_of(v) for v in plain(unique, float_or_none(unique))] or [(0, 0)]
+        [register_and_rank(v) for v in to_plain_list(unique, float_or_none(unique))] or [(0, 0)]
     )
     codes = values.dictionary_encode().indices.to_numpy(zero_copy_only=False)
     register, rank = register_ranks[codes].T
-    order, pair = by_pair(entities, register)
-    return Finished(pa.array(_estimated(*_changes(intervals.chosen(order), pair, rank[order]))))
+    order, pair = argsort_by_pair(entities, register)
+    return AggregateResult(
+        pa.array(_estimate_counts(*_changes(intervals.chosen(order), pair, rank[order])))
+    )
 
 
 def _changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, int]:
@@ -66,20 +68,20 @@ def _changes(intervals: Intervals, pair: Ints, rank: Ints) -> tuple[Ints, Ints, 
     for min_rank in range(1, int(rank.max(initial=0)) + 1):
         indices = np.flatnonzero(rank >= min_rank)
         intervals, pair, rank = intervals.chosen(indices), pair[indices], rank[indices]
-        disjoint = _apart(intervals, pair)
+        disjoint = _remove_overlaps(intervals, pair)
         disjoint = disjoint.chosen(disjoint.first < disjoint.end)
         starts.append(disjoint.first * RANKS + min_rank)
         stops.append(disjoint.end * RANKS + min_rank)
     return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops)), intervals.size
 
 
-def _estimated(entries: Ints, exits: Ints, size: int) -> Ints:
+def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
     """Computes the estimate for each query, in batches."""
     counts = np.empty(size, dtype=np.int64)
     before = np.zeros(RANKS, dtype=np.int64)
-    for start in range(0, size, _AT_A_TIME):
-        end = min(start + _AT_A_TIME, size)
-        at_least = _by_cell(entries, start, end) - _by_cell(exits, start, end)
+    for start in range(0, size, _BATCH_SIZE):
+        end = min(start + _BATCH_SIZE, size)
+        at_least = _count_changes(entries, start, end) - _count_changes(exits, start, end)
         at_least[0] += before
         np.cumsum(at_least, axis=0, out=at_least)
         before = at_least[-1].copy()
@@ -89,7 +91,7 @@ def _estimated(entries: Ints, exits: Ints, size: int) -> Ints:
     return counts
 
 
-def _by_cell(changes: Ints, start: int, end: int) -> Ints:
+def _count_changes(changes: Ints, start: int, end: int) -> Ints:
     """Counts the changes for queries ``[start, end)``, with shape (queries, RANKS)."""
     first, last = np.searchsorted(changes, [start * RANKS, end * RANKS])
     cells = changes[first:last] - start * RANKS
@@ -99,7 +101,9 @@ def _by_cell(changes: Ints, start: int, end: int) -> Ints:
 def text_codes(values: pa.Array) -> tuple[Ints, pa.Array]:
     """Dictionary-encodes values as strings. Returns the codes and the sorted dictionary."""
     unique = values.unique()
-    strings = [value_text(None if v != v else v) for v in plain(unique, float_or_none(unique))]
+    strings = [
+        value_text(None if v != v else v) for v in to_plain_list(unique, float_or_none(unique))
+    ]
     ordered = sorted(set(strings))
     code_by_string = {text: i for i, text in enumerate(ordered)}
     codes = values.dictionary_encode()

@@ -13,12 +13,12 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.collections import bucket_of, middle_of, nearest_rank
+from tondo.features.algebra.collections import bucket_midpoint, bucket_of, nearest_rank
 from tondo.features.batch import covering
 from tondo.features.batch.distinct import text_codes
-from tondo.features.batch.order import by_code_and_time, by_pair, run_starts
+from tondo.features.batch.order import argsort_by_code_and_time, argsort_by_pair, run_starts
 from tondo.features.batch.queries import Intervals, Ints, Mask
-from tondo.features.batch.sums import Finished
+from tondo.features.batch.sums import AggregateResult
 from tondo.features.language.aggregations import MAX_GROUPS, MAX_HISTOGRAM
 
 _CELLS = 1 << 20
@@ -26,12 +26,12 @@ _CELLS = 1 << 20
 
 Every part scans all events, which would dominate the work if parts were smaller.
 """
-Inner = Callable[[Intervals, Ints], Finished]
+GroupAggregator = Callable[[Intervals, Ints], AggregateResult]
 """Aggregates the events with the given indices over the given intervals."""
 
 
 @dataclass(frozen=True, slots=True)
-class Expanded:
+class GroupRows:
     """One row per (query, group) pair that has events, sorted by query and then by group.
 
     All arrays are by row: ``question``, from 0 to ``size`` − 1, ``group``, the number of events in
@@ -47,18 +47,18 @@ class Expanded:
 
 
 def expand(
-    intervals: Intervals, groups: Ints, entities: Ints, inner: Inner | None
-) -> Iterator[Expanded]:
+    intervals: Intervals, groups: Ints, entities: Ints, inner: GroupAggregator | None
+) -> Iterator[GroupRows]:
     """Yields the groups of every query, one batch of queries at a time.
 
     ``groups`` and ``entities`` hold one code per event.
     """
     # Sorted by group, then in the order of events, as Intervals requires.
-    order, pair = by_pair(entities, groups)
+    order, pair = argsort_by_pair(entities, groups)
     intervals, groups = intervals.chosen(order), groups[order]
-    for first, end in _parts(intervals, pair):
+    for first, end in _batch_ranges(intervals, pair):
         if end - first == intervals.size:
-            yield _expanded(intervals, groups, pair, order, inner)
+            yield _expand_batch(intervals, groups, pair, order, inner)
             return
         overlapping = np.flatnonzero((intervals.first < end) & (intervals.end > first))
         part = Intervals(
@@ -66,12 +66,12 @@ def expand(
             np.minimum(intervals.end[overlapping], end) - first,
             end - first,
         )
-        yield _expanded(part, groups[overlapping], pair[overlapping], order[overlapping], inner)
+        yield _expand_batch(part, groups[overlapping], pair[overlapping], order[overlapping], inner)
 
 
-def _parts(intervals: Intervals, pair: Ints) -> Iterator[tuple[int, int]]:
+def _batch_ranges(intervals: Intervals, pair: Ints) -> Iterator[tuple[int, int]]:
     """Yields query ranges ``[first, end)`` that are small enough to expand in one batch."""
-    low, high = _questions(intervals, run_starts(pair))
+    low, high = _query_ranges(intervals, run_starts(pair))
     max_pairs = max(_CELLS, len(pair))  # at least the groups of one query
     if int((high - low).sum()) <= max_pairs:
         yield 0, intervals.size
@@ -84,7 +84,7 @@ def _parts(intervals: Intervals, pair: Ints) -> Iterator[tuple[int, int]]:
         first, before = end, int(cells[end - 1])
 
 
-def _questions(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
+def _query_ranges(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
     """Returns each group's query range ``[low, high)``."""
     if not len(starts):
         return starts, starts
@@ -92,12 +92,12 @@ def _questions(intervals: Intervals, starts: Ints) -> tuple[Ints, Ints]:
     return low, np.maximum.reduceat(intervals.end, starts)
 
 
-def _expanded(
-    intervals: Intervals, groups: Ints, pair: Ints, events: Ints, inner: Inner | None
-) -> Expanded:
+def _expand_batch(
+    intervals: Intervals, groups: Ints, pair: Ints, events: Ints, inner: GroupAggregator | None
+) -> GroupRows:
     """Expands one batch of events, which must be sorted by group."""
     starts = run_starts(pair)
-    low, high = _questions(intervals, starts)
+    low, high = _query_ranges(intervals, starts)
     lengths = high - low
     ends = np.cumsum(lengths)
     shift = ends - lengths - low
@@ -109,27 +109,27 @@ def _expanded(
     question = np.arange(size) - np.repeat(shift, lengths)
     group = np.repeat(groups[starts], lengths)
     rows = np.flatnonzero(counts > 0)
-    rows = rows[by_code_and_time(question[rows], group[rows])]
+    rows = rows[argsort_by_code_and_time(question[rows], group[rows])]
     values = None if result is None else result.values.take(pa.array(rows))
     errors = None if result is None or result.errors is None else result.errors[rows]
-    return Expanded(intervals.size, question[rows], group[rows], counts[rows], values, errors)
+    return GroupRows(intervals.size, question[rows], group[rows], counts[rows], values, errors)
 
 
 Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 
 
-def mapped(
-    intervals: Intervals, groups: pa.Array, entities: Ints, inner: Inner, is_count: bool
-) -> Finished:
+def aggregate_by_group(
+    intervals: Intervals, groups: pa.Array, entities: Ints, inner: GroupAggregator, is_count: bool
+) -> AggregateResult:
     """Returns a map from group to aggregate for each query, omitting null entries."""
     codes, texts = text_codes(groups)
     parts = expand(intervals, codes, entities, inner)
-    return _joined(_mapped(part, texts, is_count) for part in parts)
+    return _concat_results(_build_group_maps(part, texts, is_count) for part in parts)
 
 
-def _mapped(expanded: Expanded, texts: pa.Array, is_count: bool) -> Finished:
+def _build_group_maps(expanded: GroupRows, texts: pa.Array, is_count: bool) -> AggregateResult:
     assert expanded.values is not None
-    errors = _beyond(expanded, MAX_GROUPS)
+    errors = _exceeds_limit(expanded, MAX_GROUPS)
     if expanded.failed is not None:
         errors[expanded.question[expanded.failed]] = True
     is_valid = np.asarray(expanded.values.is_valid().to_numpy(zero_copy_only=False))
@@ -139,14 +139,16 @@ def _mapped(expanded: Expanded, texts: pa.Array, is_count: bool) -> Finished:
     )
 
 
-def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> Finished:
+def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts each value's occurrences. More than 1,000 distinct values is an error."""
     codes, texts = text_codes(values)
-    return _joined(_histogram(part, texts) for part in expand(intervals, codes, entities, None))
+    return _concat_results(
+        _histogram(part, texts) for part in expand(intervals, codes, entities, None)
+    )
 
 
-def _histogram(expanded: Expanded, texts: pa.Array) -> Finished:
-    errors = _beyond(expanded, MAX_HISTOGRAM)
+def _histogram(expanded: GroupRows, texts: pa.Array) -> AggregateResult:
+    errors = _exceeds_limit(expanded, MAX_HISTOGRAM)
     return _as_map(
         expanded.question, texts, expanded.group, pa.array(expanded.counts), errors, True
     )
@@ -154,16 +156,18 @@ def _histogram(expanded: Expanded, texts: pa.Array) -> Finished:
 
 def quantiles(
     shares: tuple[float, ...], intervals: Intervals, values: pa.Array, entities: Ints
-) -> Finished:
+) -> AggregateResult:
     """Returns nearest-rank quantiles as bucket midpoints, or null without values."""
     buckets = np.array([bucket_of(v) for v in values.to_pylist()], dtype=np.int64)
     distinct, codes = np.unique(buckets, return_inverse=True)
-    midpoints = np.array([middle_of(int(b)) for b in distinct], dtype=np.float64)
+    midpoints = np.array([bucket_midpoint(int(b)) for b in distinct], dtype=np.float64)
     parts = expand(intervals, codes, entities, None)
-    return _joined(_quantiles(shares, part, midpoints) for part in parts)
+    return _concat_results(_quantiles(shares, part, midpoints) for part in parts)
 
 
-def _quantiles(fractions: tuple[float, ...], expanded: Expanded, midpoints: Floats) -> Finished:
+def _quantiles(
+    fractions: tuple[float, ...], expanded: GroupRows, midpoints: Floats
+) -> AggregateResult:
     totals = np.bincount(expanded.question, weights=expanded.counts, minlength=expanded.size)
     running = np.cumsum(expanded.counts)
     starts = np.searchsorted(expanded.question, np.arange(expanded.size))
@@ -177,7 +181,7 @@ def _quantiles(fractions: tuple[float, ...], expanded: Expanded, midpoints: Floa
     sizes = np.where(totals > 0, len(fractions), 0)
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
     empty = pa.array(totals == 0)
-    return Finished(pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat), mask=empty))
+    return AggregateResult(pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat), mask=empty))
 
 
 def _at_rank(
@@ -189,13 +193,13 @@ def _at_rank(
     return midpoints[group[np.minimum(np.searchsorted(running, before + ranks), len(group) - 1)]]
 
 
-def _beyond(expanded: Expanded, bound: int) -> Mask:
+def _exceeds_limit(expanded: GroupRows, bound: int) -> Mask:
     return np.asarray(np.bincount(expanded.question, minlength=expanded.size) > bound)
 
 
 def _as_map(
     query: Ints, texts: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
-) -> Finished:
+) -> AggregateResult:
     """Builds one map per query. Errors are null, as are empty maps unless they hold counts."""
     is_valid = ~errors[query] if len(query) else np.zeros(0, dtype=bool)
     query, keys = query[is_valid], texts.take(pa.array(group[is_valid]))
@@ -205,18 +209,18 @@ def _as_map(
     maps = pa.MapArray.from_arrays(
         pa.array(offsets), keys, items.filter(pa.array(is_valid)), mask=pa.array(is_null)
     )
-    return Finished(maps, errors if errors.any() else None)
+    return AggregateResult(maps, errors if errors.any() else None)
 
 
-def _joined(parts: Iterable[Finished]) -> Finished:
+def _concat_results(parts: Iterable[AggregateResult]) -> AggregateResult:
     """Concatenates the results of successive query batches."""
     results = list(parts)
     if len(results) == 1:
         return results[0]
     values = pa.concat_arrays([part.values for part in results])
     if all(part.errors is None for part in results):
-        return Finished(values)
+        return AggregateResult(values)
     errors = [
         np.zeros(len(p.values), dtype=bool) if p.errors is None else p.errors for p in results
     ]
-    return Finished(values, np.concatenate(errors))
+    return AggregateResult(values, np.concatenate(errors))

@@ -9,22 +9,22 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.covering import latest
-from tondo.features.batch.order import by_code_and_time, resort_runs
+from tondo.features.batch.order import argsort_by_code_and_time, resort_runs
 from tondo.features.batch.picks import numbers_or_ranks
 from tondo.features.batch.queries import (
     Intervals,
     Ints,
     Mask,
-    Questions,
+    SpineQueries,
     bounds_of,
     count_up_to,
-    place_within,
+    search_ranges,
 )
 from tondo.features.values.windows import window_start
 
 
 @dataclass(frozen=True, slots=True)
-class Moments:
+class EventTimings:
     """Each event's event time, availability time, first visible time (all µs) and sequence."""
 
     happened: Ints
@@ -34,7 +34,7 @@ class Moments:
 
 
 @dataclass(slots=True)
-class History:
+class EventHistory:
     """The events of the queried entities, sorted by entity and then by time.
 
     ``rows`` are their rows in the original block. ``joined`` is true for an event that only its
@@ -46,14 +46,16 @@ class History:
     times: Ints
     joined: Mask
     first: Ints
-    questions: Questions
+    questions: SpineQueries
     _bounds: Ints
-    _covering: dict[tuple[int | None, int | None], Covering] = field(default_factory=dict)
+    _covering: dict[tuple[int | None, int | None], VisibleEvents] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, codes: Ints, moments: Moments, questions: Questions, *, inclusive: bool) -> History:
+    def of(
+        cls, codes: Ints, moments: EventTimings, questions: SpineQueries, *, inclusive: bool
+    ) -> EventHistory:
         """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
-        rows = _ordered(codes, moments.happened)
+        rows = _sort_events(codes, moments.happened)
         codes, times = codes[rows], moments.happened[rows]
         joined = _order_ties(rows, codes, times, moments)
         bounds = bounds_of(codes, len(questions.bounds) - 1)
@@ -61,15 +63,15 @@ class History:
         # An event counts from the first query with more events before it than its number.
         first = count_up_to(seen, len(rows))
         if moments.entered is not moments.happened:
-            _wait(first, codes, times, moments.entered[rows], questions, inclusive)
+            _delay_late_events(first, codes, times, moments.entered[rows], questions, inclusive)
         return cls(rows, codes, times, joined, first, questions, bounds)
 
-    def covering(self, window: int | None, hop: int | None) -> Covering:
+    def covering(self, window: int | None, hop: int | None) -> VisibleEvents:
         """Returns the events that at least one query sees. ``window`` and ``hop`` are in µs."""
         if (window, hop) not in self._covering:
             end = self._end(window, hop)
             intervals = Intervals(self.first, end, self.questions.size)
-            all_events = Covering(intervals, slice(None), self.rows)
+            all_events = VisibleEvents(intervals, slice(None), self.rows)
             # An empty interval is harmless, but one that ends before it begins is not.
             self._covering[window, hop] = all_events.chosen(self.first <= end)
         return self._covering[window, hop]
@@ -83,14 +85,14 @@ class History:
 
 
 @dataclass(frozen=True)
-class Covering:
+class VisibleEvents:
     """Events visible to at least one query, with their intervals, history positions and rows."""
 
     intervals: Intervals
     events: Ints | slice
     rows: Ints
 
-    def chosen(self, selection: Mask | Ints) -> Covering:
+    def chosen(self, selection: Mask | Ints) -> VisibleEvents:
         """Returns the events selected by a mask or by indices."""
         if selection.dtype == bool and selection.all():
             return self
@@ -98,11 +100,11 @@ class Covering:
             np.flatnonzero(selection) if selection.dtype == bool else np.asarray(selection)
         )
         events = indices if isinstance(self.events, slice) else self.events[indices]
-        return Covering(self.intervals.chosen(indices), events, self.rows[indices])
+        return VisibleEvents(self.intervals.chosen(indices), events, self.rows[indices])
 
-    def over(self, intervals: Intervals) -> Covering:
+    def over(self, intervals: Intervals) -> VisibleEvents:
         """Returns a copy with different intervals."""
-        return Covering(intervals, self.events, self.rows)
+        return VisibleEvents(intervals, self.events, self.rows)
 
     @cached_property
     def latest(self) -> Ints:
@@ -118,20 +120,20 @@ class Covering:
         return pa.array(self.rows[latest], mask=latest < 0)
 
 
-def _ordered(codes: Ints, times: Ints) -> Ints:
+def _sort_events(codes: Ints, times: Ints) -> Ints:
     """Returns the row indices of the queried entities' events, sorted by entity and time."""
     if not len(codes) or int(codes.min()) >= 0:
-        return by_code_and_time(codes, times)
+        return argsort_by_code_and_time(codes, times)
     rows = np.flatnonzero(codes >= 0)
-    return rows[by_code_and_time(codes[rows], times[rows])]
+    return rows[argsort_by_code_and_time(codes[rows], times[rows])]
 
 
-def _order_ties(rows: Ints, codes: Ints, times: Ints, moments: Moments) -> Mask:
+def _order_ties(rows: Ints, codes: Ints, times: Ints, moments: EventTimings) -> Mask:
     """Sorts, in place, events with equal times by their available time, then by their sequence.
 
     ``codes`` and ``times`` are in the order of ``rows``. Returns the remaining ties.
     """
-    joined = _same(codes) & _same(times)
+    joined = _equals_previous(codes) & _equals_previous(times)
     keys: tuple[Ints | Mask, ...] = (moments.available,)
     if moments.sequence is not None:
         is_known = np.asarray(moments.sequence.is_valid().to_numpy(zero_copy_only=False))
@@ -139,29 +141,29 @@ def _order_ties(rows: Ints, codes: Ints, times: Ints, moments: Moments) -> Mask:
     if joined.any():
         resort_runs(rows, joined, lambda some: [key[some] for key in keys])
         for key in keys:
-            joined &= _same(key[rows])
+            joined &= _equals_previous(key[rows])
     return joined
 
 
-def _wait(
-    first: Ints, codes: Ints, times: Ints, entered: Ints, queries: Questions, inclusive: bool
+def _delay_late_events(
+    first: Ints, codes: Ints, times: Ints, entered: Ints, queries: SpineQueries, inclusive: bool
 ) -> None:
     """Updates ``first`` in place for events that become available after their event time."""
     late = np.flatnonzero(entered > times)
     if len(late):
         end = queries.bounds[codes[late] + 1]
-        first[late] = place_within(
+        first[late] = search_ranges(
             queries.times, first[late], end, entered[late], after_equal=not inclusive
         )
 
 
 def _events_before(
-    queries: Questions, bounds: Ints, times: Ints, moments: Ints, *, after_equal: bool = False
+    queries: SpineQueries, bounds: Ints, times: Ints, moments: Ints, *, after_equal: bool = False
 ) -> Ints:
     """Counts the events before each query's time, including earlier entities' events."""
     low, high = bounds[queries.codes], bounds[queries.codes + 1]
-    return place_within(times, low, high, moments, after_equal=after_equal)
+    return search_ranges(times, low, high, moments, after_equal=after_equal)
 
 
-def _same(numbers: Ints | Mask) -> Mask:
+def _equals_previous(numbers: Ints | Mask) -> Mask:
     return np.asarray(numbers[1:] == numbers[:-1])

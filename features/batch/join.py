@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import counting, micros
+from tondo.features.algebra.view import micros, valid_events
 from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.kernel import AS_OF, AsOf, derive, features_as_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
@@ -32,7 +32,7 @@ def join_in_memory(
     if a spine column is missing or has the wrong type.
     """
     declared = {view.view.source.name: view.view.source for view in plan.views}
-    events = {name: counting(sources[name], source) for name, source in declared.items()}
+    events = {name: valid_events(sources[name], source) for name, source in declared.items()}
     stored = {}
     for view in plan.views:
         keys = key_table(view, spine, time_column, plan.lag)

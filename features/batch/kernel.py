@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.compiled import CompiledAggregation
-from tondo.features.algebra.fact_rows import whole_facts
-from tondo.features.algebra.view import ViewAlgebra, counting, micros, typed_columns
-from tondo.features.batch.history import History, Moments
-from tondo.features.batch.queries import Ints, Mask, Questions, entity_codes, numbers_of
-from tondo.features.batch.series import Series
-from tondo.features.batch.sums import Finished
+from tondo.features.algebra.fact_rows import deduplicate_facts
+from tondo.features.algebra.view import ViewAlgebra, micros, typed_columns, valid_events
+from tondo.features.batch.history import EventHistory, EventTimings
+from tondo.features.batch.queries import Ints, Mask, SpineQueries, entity_codes, numbers_of
+from tondo.features.batch.series import WindowSeries
+from tondo.features.batch.sums import AggregateResult
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.language.aggregations import Aggregation
@@ -56,16 +56,18 @@ def features_as_of(
     """
     events = events.combine_chunks()  # once, because several steps read the same columns
     if known_from is None:
-        events = counting(events, plan.view.source)
+        events = valid_events(events, plan.view.source)
         known_from = micros(events.column(plan.view.source.available_at))
     if plan.view.source.has_facts:
-        events = whole_facts(events, plan.view)
+        events = deduplicate_facts(events, plan.view)
         known_from = micros(events.column(plan.view.source.available_at))
     times = spine.column(AS_OF).combine_chunks()
-    queries, block, history = _placed(plan, events, known_from, spine, times, inclusive)
+    queries, block, history = _prepare_join(plan, events, known_from, spine, times, inclusive)
     rows = spine.num_rows
     columns, errors = {}, {}
-    for slot, result in _answers(ViewAlgebra(plan.view, plan.aggregations), block, history):
+    for slot, result in _compute_aggregations(
+        ViewAlgebra(plan.view, plan.aggregations), block, history
+    ):
         dtype = to_arrow(plan.dtypes[slot.name])
         columns[slot.name] = queries.spread(result.values.cast(dtype), rows)
         if result.errors is not None:
@@ -104,31 +106,31 @@ def derive(
     return pc.if_else(pa.array(mask), pa.scalar(None, result.values.type), result.values), mask
 
 
-def _placed(
+def _prepare_join(
     plan: ViewPlan,
     events: pa.Table,
     known_from: Ints,
     spine: pa.Table,
     times: pa.Array,
     inclusive: bool,
-) -> tuple[Questions, pa.Table, History]:
+) -> tuple[SpineQueries, pa.Table, EventHistory]:
     """Returns a spine's queries, the events relevant to them, and the sorted event history."""
     source = plan.view.source
     keys = typed_columns(events, source, plan.view.entity.keys)
     spine_keys = [spine.column(name).combine_chunks() for name in plan.key_columns]
     spine_codes, event_codes, entities = entity_codes(spine_keys, list(keys.values()))
     valid = np.asarray(times.is_valid().to_numpy(zero_copy_only=False))
-    queries = Questions(spine_codes, numbers_of(times), valid, entities)
+    queries = SpineQueries(spine_codes, numbers_of(times), valid, entities)
     if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
         # Most events are of entities that the spine does not have: drop them before computing.
         rows = np.flatnonzero(event_codes >= 0)
         events = events.take(pa.array(rows))
         event_codes, known_from = event_codes[rows], known_from[rows]
-    moments = _moments(source, events, known_from)
-    return queries, events, History.of(event_codes, moments, queries, inclusive=inclusive)
+    moments = _event_timings(source, events, known_from)
+    return queries, events, EventHistory.of(event_codes, moments, queries, inclusive=inclusive)
 
 
-def _moments(source: Source, events: pa.Table, known_from: Ints) -> Moments:
+def _event_timings(source: Source, events: pa.Table, known_from: Ints) -> EventTimings:
     sequence = None
     if source.sequence is not None:
         sequence = typed_columns(events, source, [source.sequence])[source.sequence]
@@ -136,24 +138,26 @@ def _moments(source: Source, events: pa.Table, known_from: Ints) -> Moments:
     available = micros(events.column(source.available_at))
     has_delays = (known_from > happened).any()
     entered = np.maximum(happened, known_from) if has_delays else happened
-    return Moments(happened, available, entered, sequence)
+    return EventTimings(happened, available, entered, sequence)
 
 
-def _answers(
-    algebra: ViewAlgebra, events: pa.Table, history: History
-) -> Iterator[tuple[CompiledAggregation, Finished]]:
+def _compute_aggregations(
+    algebra: ViewAlgebra, events: pa.Table, history: EventHistory
+) -> Iterator[tuple[CompiledAggregation, AggregateResult]]:
     """Yields each aggregation's results, sharing work within an expression and window."""
     columns = typed_columns(events, algebra.source, algebra.columns)
-    for windows in _by_expression(algebra.slots):
+    for windows in _group_by_expression(algebra.slots):
         inputs = windows[0][0].take(columns, events.num_rows)
         for slots in windows:
             window, hop = slots[0].window, slots[0].hop
             ttl = algebra.view.ttl if window is None else None
-            series = Series(window, hop, inputs, history, ttl)
+            series = WindowSeries(window, hop, inputs, history, ttl)
             yield from ((slot, series.answer(slot)) for slot in slots)
 
 
-def _by_expression(slots: Sequence[CompiledAggregation]) -> list[list[list[CompiledAggregation]]]:
+def _group_by_expression(
+    slots: Sequence[CompiledAggregation],
+) -> list[list[list[CompiledAggregation]]]:
     """Groups aggregations by their input expression and filter, then by window."""
     groups: dict[Aggregation, dict[int | None, list[CompiledAggregation]]] = {}
     for slot in slots:

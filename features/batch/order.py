@@ -15,7 +15,7 @@ _BLOCK = 1 << 18
 """Rows to pack at a time: allocating arrays for all rows takes longer than filling them."""
 
 
-def by_code_and_time(codes: Ints, times: Ints) -> Ints:
+def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     """Returns the indices that stably sort rows by (code, time).
 
     Codes are not negative; times are µs of any sign. Sorting values is several times faster than
@@ -37,16 +37,16 @@ def by_code_and_time(codes: Ints, times: Ints) -> Ints:
         key = codes[block] * span + (times[block] - low)
         packed[block] = ((key >> dropped) << row_bits) | np.arange(block.start, block.stop)
     packed.sort(kind="stable")  # much faster if runs are sorted, as in the files of a table
-    joined = _joined(packed, row_bits) if dropped else None
+    joined = _find_ties(packed, row_bits) if dropped else None
     packed &= (1 << row_bits) - 1
     if joined is not None:
         resort_runs(packed, joined, lambda some: (times[some], codes[some]))
     return packed
 
 
-def by_pair(codes: Ints, numbers: Ints) -> tuple[Ints, Ints]:
+def argsort_by_pair(codes: Ints, numbers: Ints) -> tuple[Ints, Ints]:
     """Returns the indices that sort rows by (code, number), and each sorted row's pair id."""
-    order = by_code_and_time(codes, numbers)
+    order = argsort_by_code_and_time(codes, numbers)
     return order, np.cumsum(_changes(codes[order], numbers[order]))
 
 
@@ -65,7 +65,7 @@ def _changes(*columns: Ints) -> Mask:
     return changes
 
 
-def _joined(packed: Ints, row_bits: int) -> Mask:
+def _find_ties(packed: Ints, row_bits: int) -> Mask:
     """Whether each row but the first has the same key as the one before."""
     joined = np.empty(len(packed) - 1, dtype=bool)
     for block in blocks(len(joined)):

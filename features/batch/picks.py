@@ -12,19 +12,19 @@ import pyarrow.compute as pc
 from tondo.features.algebra.lists import sortable
 from tondo.features.batch import covering
 from tondo.features.batch.queries import Intervals, Ints, Mask, numbers_of
-from tondo.features.batch.sums import Finished
+from tondo.features.batch.sums import AggregateResult
 
 _SIGN = np.int64(np.iinfo(np.int64).max)
 
 
-def extreme(kind: str, intervals: Intervals, values: pa.Array) -> Finished:
+def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResult:
     """Returns the minimum or maximum per query. Values must not be null; NaN propagates."""
     is_float = pa.types.is_floating(values.type)
     if is_float and (is_nan := np.isnan(values.to_numpy(zero_copy_only=False))).any():
         others = extreme(kind, intervals.chosen(~is_nan), values.filter(pa.array(~is_nan)))
         has_nan = covering.count(intervals.chosen(is_nan)) > 0
         nan = pa.scalar(float("nan"), values.type)
-        return Finished(pc.if_else(pa.array(has_nan), nan, others.values))
+        return AggregateResult(pc.if_else(pa.array(has_nan), nan, others.values))
     dictionary = None
     if pa.types.is_string(values.type):
         dictionary = values.unique()
@@ -35,22 +35,22 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> Finished:
         best = ~covering.greatest(intervals, ~keys)
     else:
         best = covering.greatest(intervals, keys)
-    return Finished(_values(best, is_covered, dictionary, values.type))
+    return AggregateResult(_decode_keys(best, is_covered, dictionary, values.type))
 
 
-def _flipped(bits: Ints) -> Ints:
+def _flip_negative_bits(bits: Ints) -> Ints:
     """Converts the bits of floats to int64 that compare like the floats, and back."""
     return bits ^ ((bits >> 63) & _SIGN)
 
 
-def _values(
+def _decode_keys(
     keys: Ints, is_covered: Mask, dictionary: pa.Array | None, kind: pa.DataType
 ) -> pa.Array:
     if dictionary is not None:
         return dictionary.take(pa.array(np.where(is_covered, keys, 0), mask=~is_covered))
     numbers: npt.NDArray[Any] = np.where(is_covered, keys, 0)
     if pa.types.is_floating(kind):
-        return pa.array(_flipped(numbers).view(np.float64), mask=~is_covered)
+        return pa.array(_flip_negative_bits(numbers).view(np.float64), mask=~is_covered)
     if pa.types.is_boolean(kind):
         return pa.array(numbers.astype(bool), mask=~is_covered)
     return pa.array(numbers, mask=~is_covered).cast(kind)
@@ -84,15 +84,15 @@ def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
     return np.where(events < 0, -1, len(ranks) - 1 - events)
 
 
-def top(k: int, intervals: Intervals, values: pa.Array) -> Finished:
+def top(k: int, intervals: Intervals, values: pa.Array) -> AggregateResult:
     """The ``k`` largest values, largest first, including duplicates; NaN is lowest."""
     by_rank = np.argsort(value_ranks(values), kind="stable")
     ranks = np.empty(len(by_rank), dtype=np.int64)
     ranks[by_rank] = np.arange(len(by_rank))
     best = covering.best(intervals, ranks, k)
     if not len(by_rank):
-        return Finished(as_lists(best, values))
-    return Finished(as_lists(np.where(best < 0, -1, by_rank[best]), values))
+        return AggregateResult(as_lists(best, values))
+    return AggregateResult(as_lists(np.where(best < 0, -1, by_rank[best]), values))
 
 
 def value_ranks(values: pa.Array) -> Ints:
@@ -102,7 +102,7 @@ def value_ranks(values: pa.Array) -> Ints:
     """
     if pa.types.is_floating(values.type):
         numbers = values.fill_null(0.0).to_numpy(zero_copy_only=False)
-        keys = _flipped(numbers.view(np.int64))
+        keys = _flip_negative_bits(numbers.view(np.int64))
         return np.where(np.isnan(numbers), covering.NOTHING, keys)
     return numbers_or_ranks(sortable(values))
 
@@ -120,7 +120,7 @@ def numbers_or_ranks(values: pa.Array, dictionary: pa.Array | None = None) -> In
         values = values.cast(pa.int8())
     if pa.types.is_floating(values.type):
         values = pc.add(values.fill_null(0.0), 0.0)
-        return _flipped(values.to_numpy(zero_copy_only=False).view(np.int64))
+        return _flip_negative_bits(values.to_numpy(zero_copy_only=False).view(np.int64))
     return numbers_of(values)
 
 

@@ -17,7 +17,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.batch.order import by_code_and_time
+from tondo.features.batch.order import argsort_by_code_and_time
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -56,7 +56,7 @@ def count_up_to(numbers: Ints, size: int) -> Ints:
     return np.cumsum(counts, out=counts)
 
 
-class Questions:
+class SpineQueries:
     """The rows of a spine that have a key and a time, sorted.
 
     ``codes`` are the numbers of their entities, ``times`` UTC µs. ``bounds`` are the first query
@@ -66,20 +66,20 @@ class Questions:
 
     def __init__(self, codes: Ints, times: Ints, valid: Mask, entities: int) -> None:
         rows = np.flatnonzero(valid & (codes >= 0))
-        self.rows = rows[by_code_and_time(codes[rows], times[rows])]
+        self.rows = rows[argsort_by_code_and_time(codes[rows], times[rows])]
         self.codes = codes[self.rows]
         self.times = times[self.rows]
         self.size = len(self.rows)
         self.bounds = bounds_of(self.codes, entities)
-        self._place: pa.Array | None = None
+        self._query_index: pa.Array | None = None
 
     def spread(self, values: pa.Array, rows: int) -> pa.Array:
         """Scatters per-query values to spine rows. Rows without a query are null."""
-        if self._place is None:
+        if self._query_index is None:
             indices = np.full(rows, -1, dtype=np.int64)
             indices[self.rows] = np.arange(self.size)
-            self._place = pa.array(indices, mask=indices < 0)
-        return values.take(self._place)
+            self._query_index = pa.array(indices, mask=indices < 0)
+        return values.take(self._query_index)
 
     def spread_mask(self, mask: Mask, rows: int) -> Mask:
         """Scatters a per-query mask to spine rows. Rows without a query are false."""
@@ -93,7 +93,7 @@ def bounds_of(codes: Ints, entities: int) -> Ints:
     return np.searchsorted(codes, np.arange(entities + 1))
 
 
-def place_within(
+def search_ranges(
     times: Ints, low: Ints, high: Ints, targets: Ints, *, after_equal: bool = False
 ) -> Ints:
     """Binary-searches for each of ``targets`` in its sorted range ``times[low:high]``.
@@ -120,11 +120,14 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
     for left, right in zip(spine[1:], events[1:], strict=True):
         a, b, cardinality = _codes(left, right)
         spine_codes, event_codes = (
-            _combined(spine_codes, a, cardinality),
-            _combined(event_codes, b, cardinality),
+            _combine_codes(spine_codes, a, cardinality),
+            _combine_codes(event_codes, b, cardinality),
         )
         distinct = np.unique(spine_codes[spine_codes >= 0])
-        spine_codes, event_codes = _dense(spine_codes, distinct), _dense(event_codes, distinct)
+        spine_codes, event_codes = (
+            _renumber(spine_codes, distinct),
+            _renumber(event_codes, distinct),
+        )
         size = len(distinct)
     return spine_codes, event_codes, size
 
@@ -140,11 +143,11 @@ def _numbers(column: pa.Array, distinct: pa.Array) -> Ints:
     return np.asarray(codes.to_numpy(zero_copy_only=False), dtype=np.int64)
 
 
-def _combined(left: Ints, right: Ints, size: int) -> Ints:
+def _combine_codes(left: Ints, right: Ints, size: int) -> Ints:
     return np.where((left < 0) | (right < 0), -1, left * size + right)
 
 
-def _dense(codes: Ints, distinct: Ints) -> Ints:
+def _renumber(codes: Ints, distinct: Ints) -> Ints:
     if not len(distinct):
         return np.full(len(codes), -1, dtype=np.int64)
     indices = np.minimum(np.searchsorted(distinct, codes), len(distinct) - 1)

@@ -9,71 +9,78 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.compiled import CompiledAggregation, Taken
+from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation
 from tondo.features.batch import covering, distinct, groups, picks
-from tondo.features.batch.history import Covering, History
+from tondo.features.batch.history import EventHistory, VisibleEvents
 from tondo.features.batch.order import resort_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
-from tondo.features.batch.sums import Finished, Sums, counted
+from tondo.features.batch.sums import AggregateResult, Sums, count_events
 from tondo.features.language.aggregations import Aggregation
 
 
-class Series:
+class WindowSeries:
     """Aggregates one expression over one window for every query.
 
     ``inputs`` is by row of the history's block. ``ttl`` is in µs; None if a window limits the age.
     """
 
     def __init__(
-        self, window: int | None, hop: int | None, inputs: Taken, history: History, ttl: int | None
+        self,
+        window: int | None,
+        hop: int | None,
+        inputs: AggregationInput,
+        history: EventHistory,
+        ttl: int | None,
     ) -> None:
         self._inputs = inputs
         self._history = history
         self._ttl = ttl
-        self._chosen = history.covering(window, hop)
+        self._events = history.covering(window, hop)
         if not inputs.chosen.all():
-            self._chosen = self._chosen.chosen(inputs.chosen[self._chosen.rows])
+            self._events = self._events.chosen(inputs.chosen[self._events.rows])
 
-    def answer(self, slot: CompiledAggregation) -> Finished:
+    def answer(self, slot: CompiledAggregation) -> AggregateResult:
         """Computes an aggregation for every query. Expired and failed values are null."""
         grouped = self._inputs.groups is not None
-        result = self._by_group(slot) if grouped else self._plain(slot.spec)
-        return _with_errors(_without(result, self._old), self._failed)
+        result = self._aggregate_by_group(slot) if grouped else self._aggregate(slot.spec)
+        return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
 
-    def _plain(self, spec: Aggregation) -> Finished:
+    def _aggregate(self, spec: Aggregation) -> AggregateResult:
         if self._inputs.values is None:
-            return counted(self._chosen.intervals, _some(self._inputs.signs, self._chosen))
+            return count_events(
+                self._events.intervals, _select_signs(self._inputs.signs, self._events)
+            )
         return _KINDS[spec.kind](spec, self._values)
 
-    def _by_group(self, slot: CompiledAggregation) -> Finished:
+    def _aggregate_by_group(self, slot: CompiledAggregation) -> AggregateResult:
         assert self._inputs.groups is not None
-        chosen = self._chosen
+        chosen = self._events
         names = self._inputs.groups.take(pa.array(chosen.rows))
         if names.null_count:
             # Only failed events can lack a group; they are handled separately.
             is_known = np.asarray(names.is_valid().to_numpy(zero_copy_only=False))
             chosen, names = chosen.chosen(is_known), names.drop_null()
 
-        def inner(of_group: Intervals, events: Ints) -> Finished:
+        def inner(of_group: Intervals, events: Ints) -> AggregateResult:
             if self._inputs.values is None:
-                return counted(of_group)
+                return count_events(of_group)
             covered = chosen.chosen(events).over(of_group)
             return _KINDS[slot.spec.kind](slot.spec, self._with_values(covered))
 
         entities = self._history.codes[chosen.events]
-        return groups.mapped(chosen.intervals, names, entities, inner, slot.is_count)
+        return groups.aggregate_by_group(chosen.intervals, names, entities, inner, slot.is_count)
 
     @cached_property
-    def _values(self) -> Values:
-        return self._with_values(self._chosen)
+    def _values(self) -> EventValues:
+        return self._with_values(self._events)
 
-    def _with_values(self, covered: Covering) -> Values:
+    def _with_values(self, covered: VisibleEvents) -> EventValues:
         assert self._inputs.values is not None
-        valued = self._valued(covered)
-        signs = _some(self._inputs.signs, valued)
-        return Values(valued, self._history, self._inputs.values, signs)
+        valued = self._drop_nulls(covered)
+        signs = _select_signs(self._inputs.signs, valued)
+        return EventValues(valued, self._history, self._inputs.values, signs)
 
-    def _valued(self, covered: Covering) -> Covering:
+    def _drop_nulls(self, covered: VisibleEvents) -> VisibleEvents:
         """The events that have a value."""
         values = self._inputs.values
         if values is None or not values.null_count:
@@ -82,43 +89,43 @@ class Series:
         return covered.chosen(valid[covered.rows])
 
     @cached_property
-    def _failing(self) -> Covering | None:
+    def _failed_events(self) -> VisibleEvents | None:
         """The events whose value could not be computed."""
         failed = self._inputs.failed
-        return None if failed is None else self._chosen.chosen(failed[self._chosen.rows])
+        return None if failed is None else self._events.chosen(failed[self._events.rows])
 
     @cached_property
-    def _failed(self) -> Mask | None:
-        if self._failing is None or not len(self._failing.intervals.first):
+    def _error_mask(self) -> Mask | None:
+        if self._failed_events is None or not len(self._failed_events.intervals.first):
             return None
-        failed = covering.count(self._failing.intervals) > 0
-        return failed if self._old is None else failed & ~self._old
+        failed = covering.count(self._failed_events.intervals) > 0
+        return failed if self._expired_mask is None else failed & ~self._expired_mask
 
     @cached_property
-    def _old(self) -> Mask | None:
+    def _expired_mask(self) -> Mask | None:
         """A mask of the queries whose newest event is older than the TTL."""
         if self._ttl is None:
             return None
-        newest = self._newest(self._valued(self._chosen))
-        if self._failing is not None:
-            newest = np.maximum(newest, self._newest(self._failing))
+        newest = self._newest(self._drop_nulls(self._events))
+        if self._failed_events is not None:
+            newest = np.maximum(newest, self._newest(self._failed_events))
         if not len(self._history.times):
             return newest >= 0
         age = self._history.questions.times - self._history.times[newest]
         return np.asarray((newest >= 0) & (age > self._ttl))
 
-    def _newest(self, covered: Covering) -> Ints:
+    def _newest(self, covered: VisibleEvents) -> Ints:
         newest = covered.latest
         if isinstance(covered.events, slice) or not len(covered.events):
             return newest
         return np.where(newest < 0, -1, covered.events[newest])
 
 
-class Values:
+class EventValues:
     """Events that have a value, with their values; ``signs`` are −1 if they cancel another."""
 
     def __init__(
-        self, covered: Covering, history: History, values: pa.Array, signs: Ints | None
+        self, covered: VisibleEvents, history: EventHistory, values: pa.Array, signs: Ints | None
     ) -> None:
         self.intervals = covered.intervals
         self.signs = signs
@@ -142,29 +149,29 @@ class Values:
         """Each event's entity code."""
         return self._history.codes[self._covered.events]
 
-    def ends(self, kind: str, k: int | None) -> Finished:
+    def ends(self, kind: str, k: int | None) -> AggregateResult:
         """Returns the first or last value per query, or a list of ``k`` values."""
-        covered = self._ordered
+        covered = self._sorted_events
         if kind == "last" and k is None:
-            return Finished(picks.values_at(covered.latest_rows, self._by_row))
+            return AggregateResult(picks.values_at(covered.latest_rows, self._by_row))
         events = picks.end_events(kind, k or 1, covered.intervals)
         rows = np.where(events < 0, -1, covered.rows[events]) if len(covered.rows) else events
         if k is None:
             row = pa.array(rows[:, 0], mask=rows[:, 0] < 0)
-            return Finished(picks.values_at(row, self._by_row))
-        return Finished(picks.as_lists(rows, self._by_row))
+            return AggregateResult(picks.values_at(row, self._by_row))
+        return AggregateResult(picks.as_lists(rows, self._by_row))
 
     @cached_property
-    def _ordered(self) -> Covering:
+    def _sorted_events(self) -> VisibleEvents:
         """The events from first to last; ties are sorted by value."""
-        tied = self._tied()
+        tied = self._find_ties()
         if not tied.any():
             return self._covered
         order = np.arange(len(self._covered.rows))
         resort_runs(order, tied, self._ranks)
         return self._covered.chosen(order)
 
-    def _tied(self) -> Mask:
+    def _find_ties(self) -> Mask:
         """Marks events that tie with the previous event and must be ordered by value."""
         joined = self._history.joined
         if not joined.any():
@@ -179,8 +186,8 @@ class Values:
         return (picks.value_ranks(values),)
 
 
-_KINDS: dict[str, Callable[[Aggregation, Values], Finished]] = {
-    "count": lambda spec, values: counted(values.intervals, values.signs),
+_KINDS: dict[str, Callable[[Aggregation, EventValues], AggregateResult]] = {
+    "count": lambda spec, values: count_events(values.intervals, values.signs),
     "sum": lambda spec, values: values.sums.sum(),
     "mean": lambda spec, values: values.sums.mean(),
     "variance": lambda spec, values: values.sums.variance(),
@@ -205,21 +212,21 @@ _KINDS: dict[str, Callable[[Aggregation, Values], Finished]] = {
 }
 
 
-def _some(signs: Ints | None, covered: Covering) -> Ints | None:
+def _select_signs(signs: Ints | None, covered: VisibleEvents) -> Ints | None:
     return None if signs is None else signs[covered.rows]
 
 
-def _without(result: Finished, mask: Mask | None) -> Finished:
+def _mask_out(result: AggregateResult, mask: Mask | None) -> AggregateResult:
     if mask is None:
         return result
     null = pa.scalar(None, result.values.type)
     values = pc.if_else(pa.array(mask), null, result.values)
     errors = None if result.errors is None else result.errors & ~mask
-    return Finished(values, errors)
+    return AggregateResult(values, errors)
 
 
-def _with_errors(result: Finished, errors: Mask | None) -> Finished:
+def _with_errors(result: AggregateResult, errors: Mask | None) -> AggregateResult:
     if errors is None:
         return result
-    values = _without(result, errors).values
-    return Finished(values, errors if result.errors is None else errors | result.errors)
+    values = _mask_out(result, errors).values
+    return AggregateResult(values, errors if result.errors is None else errors | result.errors)

@@ -17,13 +17,31 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.algebra.compiled import CompiledAggregation, Taken, plain, plain_values
-from tondo.features.algebra.exact import NO_SPECIALS, Scaled, Specials, normal
+from tondo.features.algebra.compiled import (
+    AggregationInput,
+    CompiledAggregation,
+    plain_values,
+    to_plain_list,
+)
+from tondo.features.algebra.exact import NO_SPECIALS, NonFiniteCounts, ScaledInt, normalize
 from tondo.features.algebra.kinds import Count, Ends, Extreme, FloatSum, IntSum, Partial, Variance
 from tondo.features.algebra.state import EntityState, add_to_tiles
-from tondo.features.algebra.view import Row, ViewAlgebra, id_codes, micros, orders, typed_columns
-from tondo.features.batch.digits import BITS, Whole, squared, whole_floats, whole_integers
-from tondo.features.batch.order import by_code_and_time, run_starts
+from tondo.features.algebra.view import (
+    EventRow,
+    ViewAlgebra,
+    event_sort_keys,
+    id_codes,
+    micros,
+    typed_columns,
+)
+from tondo.features.batch.digits import (
+    BITS,
+    ScaledIntegers,
+    scale_floats,
+    scale_integers,
+    square_exactly,
+)
+from tondo.features.batch.order import argsort_by_code_and_time, run_starts
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.sources import Source
 from tondo.features.values.keys import key_bytes
@@ -31,7 +49,7 @@ from tondo.features.values.windows import floor_to, window_start
 
 
 @dataclass(frozen=True, slots=True)
-class Runs:
+class EventRuns:
     """An aggregation's input events, in time-sorted runs that begin at ``starts``.
 
     ``rows`` are their positions in ``columns`` and ``values``, where none of their values is null.
@@ -65,41 +83,43 @@ class Runs:
         return totals
 
 
-def _counts(runs: Runs) -> list[Partial]:
+def _counts(runs: EventRuns) -> list[Partial]:
     counts: list[Partial] = (runs.ends - runs.starts).tolist()
     return counts
 
 
-def _whole_sums(runs: Runs) -> list[Partial]:
-    whole = whole_integers(runs.numbers().astype(np.int64))
+def _int_sums(runs: EventRuns) -> list[Partial]:
+    whole = scale_integers(runs.numbers().astype(np.int64))
     return list(zip(_counts(runs), _totals(runs, whole), strict=True))
 
 
-def _float_sums(runs: Runs) -> list[Partial]:
+def _float_sums(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
     finite = np.isfinite(numbers)
-    whole = whole_floats(np.where(finite, numbers, 0.0))
+    whole = scale_floats(np.where(finite, numbers, 0.0))
     return list(
-        zip(_counts(runs), _scaled(runs, whole), _specials(runs, numbers, finite), strict=True)
+        zip(_counts(runs), _scaled_sums(runs, whole), _specials(runs, numbers, finite), strict=True)
     )
 
 
-def _variances(runs: Runs) -> list[Partial]:
+def _variances(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
     if runs.slot.dtype == "float":
         finite = np.isfinite(numbers)
-        whole = whole_floats(np.where(finite, numbers, 0.0))
+        whole = scale_floats(np.where(finite, numbers, 0.0))
     else:
         finite = np.ones(len(numbers), dtype=bool)
-        whole = whole_integers(numbers.astype(np.int64))
-    sums, squares = _scaled(runs, whole), _scaled(runs, squared(whole))
+        whole = scale_integers(numbers.astype(np.int64))
+    sums, squares = _scaled_sums(runs, whole), _scaled_sums(runs, square_exactly(whole))
     specials = _specials(runs, numbers, finite)
     return list(zip(_counts(runs), sums, squares, specials, strict=True))
 
 
-def _extremes(runs: Runs) -> list[Partial]:
+def _extremes(runs: EventRuns) -> list[Partial]:
     if runs.slot.dtype == "str":
-        return _merged(runs, [(value,) for value in _plain(runs, runs.rows)], runs.starts)
+        return _merge_runs(
+            runs, [(value,) for value in _python_values(runs, runs.rows)], runs.starts
+        )
     extreme = np.maximum if runs.slot.spec.kind == "max" else np.minimum
     extremes = extreme.reduceat(runs.numbers(), runs.starts).tolist()
     sizes = _counts(runs)
@@ -110,7 +130,7 @@ def _extremes(runs: Runs) -> list[Partial]:
     ]
 
 
-def _ends(runs: Runs) -> list[Partial]:
+def _ends(runs: EventRuns) -> list[Partial]:
     """Merges only events that, by their time, can be among the first or last k."""
     k, times = runs.slot.spec.k or 1, runs.times
     sizes = runs.ends - runs.starts
@@ -124,12 +144,14 @@ def _ends(runs: Runs) -> list[Partial]:
     indices = pa.array(rows)
     names = (runs.source.event_time, runs.source.available_at, runs.source.sequence)
     order_columns = {name: runs.columns[name].take(indices) for name in names if name is not None}
-    values = zip(orders(order_columns, runs.source), _plain(runs, rows), strict=True)
+    values = zip(
+        event_sort_keys(order_columns, runs.source), _python_values(runs, rows), strict=True
+    )
     starts = np.concatenate([[0], np.cumsum(np.add.reduceat(is_candidate, runs.starts))[:-1]])
-    return _merged(runs, [((*order, value),) for order, value in values], starts)
+    return _merge_runs(runs, [((*order, value),) for order, value in values], starts)
 
 
-def _merged(runs: Runs, partials: list[Partial], starts: Ints) -> list[Partial]:
+def _merge_runs(runs: EventRuns, partials: list[Partial], starts: Ints) -> list[Partial]:
     """Merges the partials of each run."""
     merge = runs.slot.inner.merge
     merged = []
@@ -141,12 +163,12 @@ def _merged(runs: Runs, partials: list[Partial], starts: Ints) -> list[Partial]:
     return merged
 
 
-def _plain(runs: Runs, rows: Ints) -> list[Any]:
+def _python_values(runs: EventRuns, rows: Ints) -> list[Any]:
     assert runs.values is not None, "only counts have no values"
-    return plain(runs.values.take(pa.array(rows)), runs.slot.dtype)
+    return to_plain_list(runs.values.take(pa.array(rows)), runs.slot.dtype)
 
 
-def _totals(runs: Runs, whole: Whole) -> list[int]:
+def _totals(runs: EventRuns, whole: ScaledIntegers) -> list[int]:
     """Returns each run's sum as an arbitrary-precision integer."""
     lowest, *higher = (runs.sums(digit) for digit in whole.digits())
     totals: list[int] = lowest
@@ -156,22 +178,22 @@ def _totals(runs: Runs, whole: Whole) -> list[int]:
     return totals
 
 
-def _scaled(runs: Runs, whole: Whole) -> list[Scaled]:
+def _scaled_sums(runs: EventRuns, whole: ScaledIntegers) -> list[ScaledInt]:
     exponent = whole.exponent
-    return [normal(total, exponent) for total in _totals(runs, whole)]
+    return [normalize(total, exponent) for total in _totals(runs, whole)]
 
 
-def _specials(runs: Runs, numbers: npt.NDArray[Any], finite: Mask) -> list[Specials]:
+def _specials(runs: EventRuns, numbers: npt.NDArray[Any], finite: Mask) -> list[NonFiniteCounts]:
     if finite.all():
         return [NO_SPECIALS] * len(runs.starts)
     kinds = (np.isnan(numbers), np.isposinf(numbers), np.isneginf(numbers))
     counts = zip(*(runs.sums(kind.astype(np.int64)) for kind in kinds), strict=True)
-    return [Specials(*run) if any(run) else NO_SPECIALS for run in counts]
+    return [NonFiniteCounts(*run) if any(run) else NO_SPECIALS for run in counts]
 
 
-BY_COLUMN: Mapping[type, Callable[[Runs], list[Partial]]] = {
+BY_COLUMN: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
     Count: _counts,
-    IntSum: _whole_sums,
+    IntSum: _int_sums,
     FloatSum: _float_sums,
     Variance: _variances,
     Extreme: _extremes,
@@ -180,12 +202,12 @@ BY_COLUMN: Mapping[type, Callable[[Runs], list[Partial]]] = {
 """The vectorized implementation for each algebra class."""
 
 
-Share = tuple[int, int, Partial]
+TileUpdate = tuple[int, int, Partial]
 """An entity index, a hop (µs), and the block's partial tile for that hop."""
 
 
 @dataclass(frozen=True, slots=True)
-class Shares:
+class TileUpdates:
     """A block's entities, their newest available_at (µs), and tile updates per aggregation.
 
     ``waiting`` are events whose event time is after their available_at. They are in no tile yet,
@@ -194,8 +216,8 @@ class Shares:
 
     keys: list[bytes]
     newest: list[int]
-    by_slot: list[list[Share]]
-    waiting: list[Row]
+    by_slot: list[list[TileUpdate]]
+    waiting: list[EventRow]
 
     @property
     def touched(self) -> set[bytes]:
@@ -214,7 +236,7 @@ class Shares:
             states[row.key].add(row)
 
 
-def shares(algebra: ViewAlgebra, events: pa.Table, settled: int | None = None) -> Shares:
+def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = None) -> TileUpdates:
     """Computes the tile updates for well-formed events, ignoring events without a key.
 
     ``settled`` is the time (µs) at which the states will be settled. Tiles that are outside all
@@ -226,12 +248,14 @@ def shares(algebra: ViewAlgebra, events: pa.Table, settled: int | None = None) -
     ahead = times > available
     waiting = list(algebra.rows(events.filter(pa.array(ahead)))) if ahead.any() else []
     parts = [columns[key] for key in algebra.view.entity.keys]
-    rows, entities, keys = _by_entity(parts, times, ~ahead)
+    rows, entities, keys = _group_by_entity(parts, times, ~ahead)
     if not len(rows):
-        return Shares([], [], [[] for _ in algebra.slots], waiting)
+        return TileUpdates([], [], [[] for _ in algebra.slots], waiting)
     block = _Block(algebra.source, columns, times, rows, entities)
     newest = np.maximum.reduceat(available[rows], run_starts(entities)).tolist()
-    return Shares(keys, newest, [block.shares(slot, settled) for slot in algebra.slots], waiting)
+    return TileUpdates(
+        keys, newest, [block.shares(slot, settled) for slot in algebra.slots], waiting
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,13 +268,13 @@ class _Block:
     rows: Ints
     entities: Ints
 
-    def shares(self, slot: CompiledAggregation, settled: int | None) -> list[Share]:
+    def shares(self, slot: CompiledAggregation, settled: int | None) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
         by_column = BY_COLUMN.get(type(slot.inner))
         is_plain = inputs.failed is None and inputs.groups is None and inputs.signs is None
         if by_column is None or not is_plain:
-            return self._one_by_one(slot, inputs)
+            return self._aggregate_row_by_row(slot, inputs)
         mask = inputs.chosen[self.rows]
         if inputs.values is not None and inputs.values.null_count:
             mask &= inputs.values.is_valid().to_numpy(zero_copy_only=False)[self.rows]
@@ -262,7 +286,7 @@ class _Block:
         times = self.times[rows]
         hops = np.zeros_like(times) if slot.hop is None else floor_to(times, slot.hop)
         starts = run_starts(entities, hops)
-        runs = Runs(slot, self.columns, self.source, inputs.values, times, rows, starts)
+        runs = EventRuns(slot, self.columns, self.source, inputs.values, times, rows, starts)
         tiles = by_column(runs)
         if slot.can_fail:
             tiles = [(0, partial) for partial in tiles]
@@ -270,9 +294,11 @@ class _Block:
             tiles = list(zip(tiles, times[runs.ends - 1].tolist(), strict=True))
         return list(zip(entities[starts].tolist(), hops[starts].tolist(), tiles, strict=True))
 
-    def _one_by_one(self, slot: CompiledAggregation, inputs: Taken) -> list[Share]:
+    def _aggregate_row_by_row(
+        self, slot: CompiledAggregation, inputs: AggregationInput
+    ) -> list[TileUpdate]:
         values = plain_values(inputs, slot.dtype)
-        order = list(orders(self.columns, self.source))
+        order = list(event_sort_keys(self.columns, self.source))
         tiles: dict[int, dict[int, Partial]] = {}
         for row, entity in zip(self.rows.tolist(), self.entities.tolist(), strict=True):
             if values[row] is not None:
@@ -282,7 +308,7 @@ class _Block:
         ]
 
 
-def _by_entity(
+def _group_by_entity(
     columns: list[pa.Array], times: Ints, selected: Mask
 ) -> tuple[Ints, Ints, list[bytes]]:
     """Sorts selected rows that have a key. Returns the rows, entity indices and keys."""
@@ -296,10 +322,10 @@ def _by_entity(
     rows = np.flatnonzero(selected)
     if not len(rows):
         return rows, rows, []
-    rows = rows[by_code_and_time(codes[rows], times[rows])]
+    rows = rows[argsort_by_code_and_time(codes[rows], times[rows])]
     starts = run_starts(codes[rows])
     firsts = pa.array(rows[starts])
-    parts = [plain(column.take(firsts), "") for column in columns]
+    parts = [to_plain_list(column.take(firsts), "") for column in columns]
     keys = [key_bytes(key) or b"" for key in zip(*parts, strict=True)]
     sizes = np.diff(starts, append=len(rows))
     return rows, np.repeat(np.arange(len(starts)), sizes), keys

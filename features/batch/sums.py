@@ -15,34 +15,34 @@ import pyarrow as pa
 from tondo.features.batch import covering
 from tondo.features.batch.digits import (
     BITS,
-    Settled,
-    Whole,
-    in_blocks,
+    ScaledIntegers,
+    SignedDigits,
+    map_blocks,
     quotient,
-    settled,
-    squared,
-    whole_floats,
-    whole_integers,
+    resolve_carries,
+    scale_floats,
+    scale_integers,
+    square_exactly,
 )
 from tondo.features.batch.queries import Intervals, Ints, Mask
 
 Floats = npt.NDArray[np.float64]
-_EXACT = 1 << 53
-_CALM = 900
+_MAX_EXACT_INT = 1 << 53
+_MAX_SAFE_EXPONENT = 900
 """Below this exponent, a quotient of 53-bit numbers can be scaled without rounding again."""
 
 
 @dataclass(frozen=True, slots=True)
-class Finished:
+class AggregateResult:
     """One value per query. ``errors`` marks values that could not be computed and are null."""
 
     values: pa.Array
     errors: Mask | None = None
 
 
-def counted(intervals: Intervals, signs: Ints | None = None) -> Finished:
+def count_events(intervals: Intervals, signs: Ints | None = None) -> AggregateResult:
     """Counts the events that cover each query, minus retractions."""
-    return Finished(pa.array(_count(intervals, signs)))
+    return AggregateResult(pa.array(_count(intervals, signs)))
 
 
 def _count(intervals: Intervals, signs: Ints | None) -> Ints:
@@ -61,40 +61,40 @@ class Sums:
         self._values = values
         self._is_float = pa.types.is_floating(values.type)
 
-    def sum(self) -> Finished:
+    def sum(self) -> AggregateResult:
         """Returns the sum per query. An integer sum that overflows 64 bits is an error."""
         if self._is_float:
-            return Finished(pa.array(self._float_sums(()), mask=self._counts == 0))
-        return _checked_integers(self._totals, self._counts == 0)
+            return AggregateResult(pa.array(self._float_sums(()), mask=self._counts == 0))
+        return _to_int64(self._totals, self._counts == 0)
 
-    def mean(self) -> Finished:
+    def mean(self) -> AggregateResult:
         """Returns the mean per query, or null without values."""
-        return Finished(
+        return AggregateResult(
             pa.array(self._float_sums((np.maximum(self._counts, 1),)), mask=self._counts == 0)
         )
 
-    def variance(self) -> Finished:
+    def variance(self) -> AggregateResult:
         """Returns the sample variance, or null with fewer than two values."""
         counts = np.maximum(self._counts, 2)
         exponent = 2 * self._whole.exponent
-        squares = _totals(self._intervals, squared(self._whole))
+        squares = _totals(self._intervals, square_exactly(self._whole))
 
         def block_variance(block: slice) -> Floats:
             n = counts[block]
-            spread = _spread(n, _some(self._totals, block), _some(squares, block))
-            return quotient(settled(spread), exponent, (n, n - 1))
+            spread = _spread(n, _slice_columns(self._totals, block), _slice_columns(squares, block))
+            return quotient(resolve_carries(spread), exponent, (n, n - 1))
 
-        variances = in_blocks(len(counts), block_variance)
+        variances = map_blocks(len(counts), block_variance)
         if not self._finite.all():
             special = covering.count(self._intervals.chosen(~self._finite)) > 0
             variances = np.where(special, math.nan, variances)
-        return Finished(pa.array(variances, mask=self._counts < 2))
+        return AggregateResult(pa.array(variances, mask=self._counts < 2))
 
-    def stddev(self) -> Finished:
+    def stddev(self) -> AggregateResult:
         """Returns the sample standard deviation, or null with fewer than two values."""
         variances = self.variance().values
         roots = np.sqrt(variances.fill_null(0.0).to_numpy(zero_copy_only=False))
-        return Finished(pa.array(roots, mask=self._counts < 2))
+        return AggregateResult(pa.array(roots, mask=self._counts < 2))
 
     @cached_property
     def _counts(self) -> Ints:
@@ -112,11 +112,11 @@ class Sums:
         return np.asarray(values.to_numpy(zero_copy_only=False))
 
     @cached_property
-    def _whole(self) -> Whole:
+    def _whole(self) -> ScaledIntegers:
         if not self._is_float:
-            return whole_integers(self._numbers)
+            return scale_integers(self._numbers)
         finite = self._finite
-        return whole_floats(self._numbers if finite.all() else np.where(finite, self._numbers, 0.0))
+        return scale_floats(self._numbers if finite.all() else np.where(finite, self._numbers, 0.0))
 
     @cached_property
     def _totals(self) -> list[Ints]:
@@ -140,7 +140,7 @@ class Sums:
         return np.where(nan | (plus & minus), math.nan, sums)
 
 
-def _totals(intervals: Intervals, whole: Whole, signs: Ints | None = None) -> list[Ints]:
+def _totals(intervals: Intervals, whole: ScaledIntegers, signs: Ints | None = None) -> list[Ints]:
     return [
         covering.total(intervals, digit if signs is None else digit * signs)
         for digit in whole.digits()
@@ -150,23 +150,25 @@ def _totals(intervals: Intervals, whole: Whole, signs: Ints | None = None) -> li
 def _quotients(totals: Sequence[Ints], exponent: int, divisors: Sequence[Ints]) -> Floats:
     """Scales digit sums by ``2**exponent`` and divides by all divisors, rounding once."""
     sums = totals[0]
-    small = len(totals) == 1 and (not len(sums) or int(np.abs(sums).max()) <= _EXACT)
-    if small and abs(exponent) < _CALM and len(divisors) <= 1:
+    small = len(totals) == 1 and (not len(sums) or int(np.abs(sums).max()) <= _MAX_EXACT_INT)
+    if small and abs(exponent) < _MAX_SAFE_EXPONENT and len(divisors) <= 1:
         floats: Floats = sums.astype(np.float64)
         return np.ldexp(floats / divisors[0] if divisors else floats, exponent)
-    return in_blocks(
+    return map_blocks(
         len(sums),
-        lambda b: quotient(settled(_some(totals, b)), exponent, _some(divisors, b)),
+        lambda b: quotient(
+            resolve_carries(_slice_columns(totals, b)), exponent, _slice_columns(divisors, b)
+        ),
     )
 
 
-def _some(columns: Sequence[Ints], block: slice) -> list[Ints]:
+def _slice_columns(columns: Sequence[Ints], block: slice) -> list[Ints]:
     return [column[block] for column in columns]
 
 
 def _spread(counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]) -> list[Ints]:
     """The digits of n·Σx² − (Σx)², with unresolved carries."""
-    total, square = settled(totals).digits, settled(squares).digits
+    total, square = resolve_carries(totals).digits, resolve_carries(squares).digits
     size = max(len(square), 2 * len(total) - 1)
     spread = [np.zeros_like(counts) for _ in range(size)]
     for i, digit in enumerate(square):
@@ -177,17 +179,21 @@ def _spread(counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]) -> li
     return spread
 
 
-def _checked_integers(totals: Sequence[Ints], empty: Mask) -> Finished:
+def _to_int64(totals: Sequence[Ints], empty: Mask) -> AggregateResult:
     """Combines digit sums into int64 values, marking overflows as errors."""
     sums = np.zeros_like(totals[0])
     for i, total in enumerate(totals):
         sums += total << (BITS * i)  # correct modulo 2**64
-    errors = np.zeros(len(sums), dtype=bool) if len(totals) == 1 else ~_fits(settled(totals))
+    errors = (
+        np.zeros(len(sums), dtype=bool)
+        if len(totals) == 1
+        else ~_fits_int64(resolve_carries(totals))
+    )
     values = pa.array(sums, mask=empty | errors)
-    return Finished(values, errors if errors.any() else None)
+    return AggregateResult(values, errors if errors.any() else None)
 
 
-def _fits(number: Settled) -> Mask:
+def _fits_int64(number: SignedDigits) -> Mask:
     """Whether each number fits into int64; digit 2 begins at bit 52."""
     digits, limit = number.digits, 1 << (63 - 2 * BITS)
     is_int64_min = number.negative & (digits[2] == limit) & (digits[:2] == 0).all(axis=0)

@@ -25,7 +25,7 @@ from tondo.features.language.derivation import read_features
 from tondo.features.language.types import NULL, infer
 from tondo.features.language.units import Units, quantity_of_test_value
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
-from tondo.features.language.values import checked_value
+from tondo.features.language.values import validate_value
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, Column
 from tondo.features.reading.format import Format
@@ -53,10 +53,10 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     columns = dict(zip(view.entity.keys, _key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
-    spine[AS_OF] = pa.array([_moment(at)], to_arrow("time"))
+    spine[AS_OF] = pa.array([_parse_as_of(at)], to_arrow("time"))
     plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
     result = features_as_of(plan, events, pa.table(spine))
-    return {name: _plain(column) for name, column in result.columns.items()}
+    return {name: _first_value(column) for name, column in result.columns.items()}
 
 
 @boundary
@@ -70,8 +70,8 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     row |= {name: from_timedelta(row[name]) for name in reads if isinstance(row[name], timedelta)}
     schema = dict(view.request)
     schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
-    values = {n: _checked(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
-    q = _moment(at)
+    values = {n: _coerce_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
+    q = _parse_as_of(at)
     failed_columns: set[str] = set()
     units = Units(
         view.request,
@@ -89,7 +89,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
             pass
         failed_columns.add(column)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
-    return {name: _plain(column) for name, column in columns.items()}
+    return {name: _first_value(column) for name, column in columns.items()}
 
 
 def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
@@ -106,8 +106,8 @@ def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
     return [{name: value for name, value in row.items() if name in types} for row in records]
 
 
-def _moment(at: Any) -> int:
-    moment: int | None = _checked("at", python_value(at), "time")
+def _parse_as_of(at: Any) -> int:
+    moment: int | None = _coerce_value("at", python_value(at), "time")
     if moment is None:
         raise BadInput(f"at: {at!r} is not a time", "Use a datetime with a time zone.")
     earliest, latest = PLAUSIBLE_TIMES
@@ -119,22 +119,22 @@ def _moment(at: Any) -> int:
     return moment
 
 
-def _checked(field: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
+def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
     """Validates and converts a value, accepting the same forms as ingestion."""
     if dtype.startswith("list<") and isinstance(value, list):
-        return [_checked(field, item, element_of(dtype), format) for item in value]
+        return [_coerce_value(field, item, element_of(dtype), format) for item in value]
     if dtype != "float" and is_nan(value):
         return None
     is_zoned = isinstance(value, datetime) and value.utcoffset() is not None
     if dtype == "time" and isinstance(value, str | date) and not is_zoned:
-        return _parsed_time(field, value, format or Format())
+        return _parse_time(field, value, format or Format())
     if dtype == "str" and isinstance(value, UUID):
         return str(value)
     if dtype == "float" and isinstance(value, Decimal):
         return float(value)
     if dtype == "int" and isinstance(value, float | Decimal) and _is_whole(value):
         return int(value)
-    return checked_value(field, value, dtype)
+    return validate_value(field, value, dtype)
 
 
 def _is_whole(number: float | Decimal) -> bool:
@@ -142,7 +142,7 @@ def _is_whole(number: float | Decimal) -> bool:
     return -limit <= number < limit and number == int(number)
 
 
-def _parsed_time(field: str, value: str | date, format: Format) -> int | None:
+def _parse_time(field: str, value: str | date, format: Format) -> int | None:
     try:
         times = cast_column(Column("rows", field, format=format), pa.array([value]), "time")
     except BadColumn:
@@ -194,7 +194,7 @@ def events_table(
             arrays[name] = pa.array(range(ALWAYS, ALWAYS + len(rows)), to_arrow(dtype))
             continue
         field = time_column if name == APPENDED else name
-        values = [_checked(field, row.get(field), dtype, source.format) for row in rows]
+        values = [_coerce_value(field, row.get(field), dtype, source.format) for row in rows]
         arrays[name] = pa.array(values, to_arrow(dtype))
     return pa.table(arrays)
 
@@ -209,13 +209,15 @@ def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tupl
                 f"Pass a value for each of {', '.join(view.entity.keys)}.",
             )
         pairs = zip(view.entity.keys, parts, view.entity.types, strict=True)
-        return tuple(_checked(name, part, dtype) for name, part, dtype in pairs)
+        return tuple(_coerce_value(name, part, dtype) for name, part, dtype in pairs)
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
-    keys = {tuple(_checked(n, row.get(n), dtype) for n, dtype in types.items()) for row in rows}
+    keys = {
+        tuple(_coerce_value(n, row.get(n), dtype) for n, dtype in types.items()) for row in rows
+    }
     if len(keys) != 1:
         raise BadInput(f"the rows belong to {len(keys)} entities", "Choose one with key='…'.")
     return keys.pop()
 
 
-def _plain(column: pa.Array) -> Any:
+def _first_value(column: pa.Array) -> Any:
     return column[0].as_py(maps_as_pydicts="strict")

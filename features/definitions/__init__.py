@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from tondo.features.system.lazy import names_of
+from tondo.features.system.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from tondo.features.definitions.sources import Entity, Source
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
         ViewRole,
     )
 else:
-    __getattr__, __dir__ = names_of(
+    __getattr__, __dir__ = lazy_exports(
         __name__,
         {
             "sources": "Entity Source",

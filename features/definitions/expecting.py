@@ -11,11 +11,11 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.errors import DefinitionError
-from tondo.features.language.derivation import located
+from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Expr, uses_query_time
 from tondo.features.language.types import infer
 from tondo.features.language.units import Units
-from tondo.features.values.checks import check_kind, checked_duration, set_fields, strings
+from tondo.features.values.checks import as_name_tuple, check_type, set_fields, validate_duration
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
 
@@ -45,18 +45,18 @@ class Expect(ByValue):
     unique: str | Sequence[str] | None = None
 
     def __post_init__(self) -> None:
-        check_kind("expect=", "rows", self.rows, Mapping)
+        check_type("expect=", "rows", self.rows, Mapping)
         for name, condition in self.rows.items():
-            check_kind("expect=", "the name of a rule", name, str)
-            check_kind("expect=", f"rows[{name!r}]", condition, Expr)
+            check_type("expect=", "the name of a rule", name, str)
+            check_type("expect=", f"rows[{name!r}]", condition, Expr)
             if uses_query_time(condition):
                 raise DefinitionError(
                     f"expect=: {name!r} depends on the request time",
                     "Compare with a column instead.",
                 )
-        set_fields(self, fresh=checked_duration("expect=", "fresh", self.fresh, least=1))
-        check_kind("expect=", "most", self.most, float | int)
-        check_kind("expect=", "daily", () if self.daily is None else self.daily, tuple)
+        set_fields(self, fresh=validate_duration("expect=", "fresh", self.fresh, least=1))
+        check_type("expect=", "most", self.most, float | int)
+        check_type("expect=", "daily", () if self.daily is None else self.daily, tuple)
         if not 0 <= self.most < 1:
             raise DefinitionError(
                 f"expect=: {self.most} is not a valid fraction",
@@ -72,7 +72,7 @@ class Expect(ByValue):
             )
         set_fields(self, rows=FrozenMap(self.rows))
         if self.unique is not None:
-            names = strings(self.unique)
+            names = as_name_tuple(self.unique)
             if not names or len(set(names)) != len(names):
                 raise DefinitionError(
                     "expect=: unique= is empty or has a duplicate column", "List each column once."
@@ -88,7 +88,7 @@ class Expect(ByValue):
                     "Use int, str, bool or time columns.",
                 )
         for name, condition in self.rows.items():
-            with located(f"source {source}: expect[{name!r}]"):
+            with error_context(f"source {source}: expect[{name!r}]"):
                 dtype = infer(Units(columns).convert(condition), columns)
             if dtype != "bool":
                 raise DefinitionError(
@@ -108,10 +108,10 @@ class Expect(ByValue):
             count = len(next(iter((inputs or columns).values())))
             times = pa.nulls(count, pa.timestamp("us", tz="UTC"))
             values = compile_columns(Units(types).convert(condition), types)(inputs, times).values
-            for row in np.flatnonzero(_false(values)).tolist():
+            for row in np.flatnonzero(_is_false(values)).tolist():
                 violations.setdefault(row, f"not as expected: {name}")
         return violations
 
 
-def _false(values: pa.Array) -> npt.NDArray[np.bool_]:
+def _is_false(values: pa.Array) -> npt.NDArray[np.bool_]:
     return ~np.asarray(values.fill_null(True).to_numpy(zero_copy_only=False), dtype=np.bool_)

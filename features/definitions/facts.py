@@ -13,7 +13,7 @@ HELD_SINCE, ARRIVED = "__held_since", "__arrived_at"
 """Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""
 ALWAYS = -8_520_336_000_000_000
 """The valid-from time of the first load (µs): the year 1700, as some tools reject earlier times."""
-_LASTING = ("first", "last")
+_FACT_AGGREGATIONS = ("first", "last")
 
 
 def with_times(rows: pa.Table, since: int, now: int) -> pa.Table:
@@ -24,14 +24,14 @@ def with_times(rows: pa.Table, since: int, now: int) -> pa.Table:
     return rows
 
 
-def check_lasting(
+def check_fact_view(
     view: str, source: str, aggregations: Mapping[str, Aggregation], ttl: int | None
 ) -> None:
     """Raises DefinitionError if an aggregation or the TTL requires event times."""
     problem = f"has no event_time=, so its rows are facts that hold until they change, and {view}"
     hint = f"Set event_time= to the time column of {source!r}, or use last()."
     for name, aggregation in aggregations.items():
-        if aggregation.window is not None or aggregation.kind not in _LASTING:
+        if aggregation.window is not None or aggregation.kind not in _FACT_AGGREGATIONS:
             raise DefinitionError(f"source {source!r} {problem}:{name} counts events", hint)
     if ttl is not None:
         raise DefinitionError(f"source {source!r} {problem} has ttl=", "Remove ttl=.")

@@ -12,22 +12,22 @@ from tondo.features.definitions.serial import canonical, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, RequestView
 
-ABOUT = frozenset({"description", "owner", "tags", "deprecated"})
+METADATA_FIELDS = frozenset({"description", "owner", "tags", "deprecated"})
 """Fields that describe a definition without changing its values."""
-_FORMAT = frozenset(
+_FORMAT_FIELDS = frozenset(
     {"dates", "decimal", "encoding", "optional", "read_as", "sheet", "times", "units"}
 )
 """Source fields that describe the input format. Rows stored in the lake are converted only once."""
-_LAYOUT = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"})
+_LAYOUT_FIELDS = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"})
 """Fields of a source that describe its storage, and do not change any feature."""
 
 
 def fingerprint_of(definition: Any) -> str:
     """Returns the first 12 hex digits of the SHA-256 of the data that affects computed values."""
-    return hashlib.sha256(canonical(meaning(definition))).hexdigest()[:12]
+    return hashlib.sha256(canonical(fingerprint_data(definition))).hexdigest()[:12]
 
 
-def is_meaning(view: FeatureView | RequestView, fingerprint: str) -> bool:
+def matches_fingerprint(view: FeatureView | RequestView, fingerprint: str) -> bool:
     """Whether the view has this fingerprint. Always true while its source has no schema."""
     is_open = isinstance(view, FeatureView) and view.source.is_open
     return is_open or view.fingerprint == fingerprint
@@ -35,46 +35,50 @@ def is_meaning(view: FeatureView | RequestView, fingerprint: str) -> bool:
 
 def covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
     """Whether ``wide`` computes every output of ``narrow`` in the same way."""
-    return _computed(narrow) <= _computed(wide)
+    return _plan_signature(narrow) <= _plan_signature(wide)
 
 
-def _computed(plan: ServicePlan) -> set[tuple[Any, ...]]:
+def _plan_signature(plan: ServicePlan) -> set[tuple[Any, ...]]:
     stored = {(part.role, part.view.fingerprint, part.key_columns) for part in plan.views}
     computed = {(part.view.name, part.view.fingerprint) for part in plan.requests}
     return {*stored, *computed, *((output.column, output.dtype) for output in plan.outputs)}
 
 
-def meaning(thing: Any) -> Any:
+def fingerprint_data(thing: Any) -> Any:
     """Returns the parts of a definition or plan that determine its values.
 
     Only the source columns that a view reads are included, so adding a column does not change the
     view's fingerprint.
     """
-    data = silent(to_data(thing))
+    data = strip_metadata(to_data(thing))
     if isinstance(thing, (FeatureView, RequestView)):
-        features = ([name, silent(to_data(f))] for name, f in thing.features.items())
+        features = ([name, strip_metadata(to_data(f))] for name, f in thing.features.items())
         data["features"] = sorted(features)
     if isinstance(thing, FeatureView):
-        data["source"] = _source(thing)
+        data["source"] = _source_data(thing)
     if isinstance(thing, ServicePlan):
         for part, plan in zip(data["views"], thing.views, strict=True):
-            part["view"] = meaning(plan.view)
+            part["view"] = fingerprint_data(plan.view)
     return data
 
 
-def silent(data: Any) -> Any:
+def strip_metadata(data: Any) -> Any:
     """Returns serialized data without descriptive fields, such as the owner and tags."""
     if isinstance(data, Mapping) and data.get("is") == "lit":
         return {k: v for k, v in data.items() if k != "unit"}  # the engines read only the number
     if isinstance(data, Mapping):
-        return {k: silent(v) for k, v in data.items() if not ("is" in data and k in ABOUT)}
-    return [silent(item) for item in data] if isinstance(data, list) else data
+        return {
+            k: strip_metadata(v)
+            for k, v in data.items()
+            if not ("is" in data and k in METADATA_FIELDS)
+        }
+    return [strip_metadata(item) for item in data] if isinstance(data, list) else data
 
 
-def _source(view: FeatureView) -> Any:
+def _source_data(view: FeatureView) -> Any:
     source: Source = view.source
-    ignored = _LAYOUT | _FORMAT if source.at is None else _LAYOUT
-    data = {k: v for k, v in silent(to_data(source)).items() if k not in ignored}
+    ignored = _LAYOUT_FIELDS | _FORMAT_FIELDS if source.at is None else _LAYOUT_FIELDS
+    data = {k: v for k, v in strip_metadata(to_data(source)).items() if k not in ignored}
     if source.before_image is None:
         del data["before_image"]  # keeps the fingerprints from before this field existed
     used_columns = set(view.columns_read())
@@ -82,17 +86,17 @@ def _source(view: FeatureView) -> Any:
         data["schema"] = sorted(
             [n, dtype] for n, dtype in source.schema.items() if n in used_columns
         )
-    if data.pop("joins", None) and (joined := _joins(source, used_columns)):
+    if data.pop("joins", None) and (joined := _join_data(source, used_columns)):
         data["joins"] = joined
     return data
 
 
-def _joins(source: Source, used_columns: set[str]) -> list[Any]:
+def _join_data(source: Source, used_columns: set[str]) -> list[Any]:
     """The joined features that are read, with their roles and keys."""
     joins = []
     for join in source.joined_views:
         features = [n for n in join.view.features if joined_column(join.role, n) in used_columns]
         if features:
-            part = meaning(with_features(join.view, features))
+            part = fingerprint_data(with_features(join.view, features))
             joins.append([join.role, list(join.key_columns), part])
     return joins

@@ -10,20 +10,20 @@ from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
 from tondo.features.errors import DefinitionError
-from tondo.features.language.derivation import needed_for
-from tondo.features.values.checks import check_kind
+from tondo.features.language.derivation import with_dependencies
+from tondo.features.values.checks import check_type
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean, short_name
 from tondo.features.values.windows import hop_of
 
 
-def checked_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, ...]:
+def validate_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, ...]:
     """Validates ``joins=`` and returns its views as roles. Raises DefinitionError.
 
     ``keep`` is the source's retention period (µs).
     """
     context = f"source {source!r}"
-    check_kind(context, "joins", joins, Sequence)
+    check_type(context, "joins", joins, Sequence)
     roles = []
     for join in joins:
         if not isinstance(join, FeatureView | ViewRole):
@@ -44,7 +44,7 @@ def checked_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, 
                 f"{context}: {join.view.name!r} is itself computed from joined rows",
                 "Join a view whose source has no joins=.",
             )
-        if not _outlasts(join.view, keep):
+        if not _has_enough_retention(join.view, keep):
             raise DefinitionError(
                 f"{context}: {join.view.source.name!r} deletes events that older rows "
                 "are joined with",
@@ -54,7 +54,7 @@ def checked_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, 
     return tuple(roles)
 
 
-def _outlasts(view: FeatureView, keep: int | None) -> bool:
+def _has_enough_retention(view: FeatureView, keep: int | None) -> bool:
     """Whether the view's source retains enough events to join rows up to ``keep`` µs old."""
     if view.source.keep is None:
         return True
@@ -121,11 +121,11 @@ def join_plan(source: Source, columns: Collection[str]) -> ServicePlan | None:
 
 def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
     """Returns a copy of the view with only these features and their dependencies."""
-    needed = needed_for(features, view.derived, view.evaluation_order())
+    needed = with_dependencies(features, view.derived, view.evaluation_order())
     return replace(view, features={n: f for n, f in view.features.items() if n in needed})
 
 
-def sources_behind(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:
+def upstream_sources(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:
     """Returns these sources and the sources of their joined columns, by table name."""
     tables: dict[str, Source] = {}
     for source, columns in sources.values():

@@ -7,9 +7,9 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from tondo.features.definitions.fingerprint import is_meaning, silent
+from tondo.features.definitions.fingerprint import matches_fingerprint, strip_metadata
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.resolution import Members, resolve_service, service_of
+from tondo.features.definitions.resolution import ServiceMembers, resolve_service, service_of
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import (
@@ -20,11 +20,11 @@ from tondo.features.definitions.views import (
     ViewRole,
 )
 from tondo.features.errors import BadInput, DefinitionError, NotFound
-from tondo.features.values.checks import check_kind
+from tondo.features.values.checks import check_type
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
-Within = Callable[[Definition], AbstractContextManager[Any]]
+ContextFactory = Callable[[Definition], AbstractContextManager[Any]]
 Kind = TypeVar("Kind", Entity, Source, FeatureView, RequestView, FeatureService)
 _KINDS = {
     Entity: ("entity", "entities"),
@@ -59,17 +59,17 @@ class Library:
     def add(self, *definitions: Definition) -> None:
         """Adds definitions, ignoring identical duplicates."""
         for definition in definitions:
-            self.add(*_parts(definition))
-            self._refuse_twin_view(definition)
+            self.add(*_dependencies(definition))
+            self._check_view_name_clash(definition)
             kind, name = type(definition), definition.name
             existing = self._definitions.setdefault((kind, name), definition)
-            if existing is not definition and not _same_meaning(existing, definition):
+            if existing is not definition and not _is_equivalent(existing, definition):
                 raise DefinitionError(
                     f"{_KINDS[kind][0]} {name!r} has two conflicting definitions",
                     "Rename one of them.",
                 )
 
-    def _refuse_twin_view(self, definition: Definition) -> None:
+    def _check_view_name_clash(self, definition: Definition) -> None:
         twin = {FeatureView: RequestView, RequestView: FeatureView}.get(type(definition))
         if twin is not None and (twin, definition.name) in self._definitions:
             raise DefinitionError(
@@ -77,7 +77,7 @@ class Library:
                 "Rename one of them, so that view:feature is unambiguous.",
             )
 
-    def check(self, within: Within = nullcontext) -> None:
+    def check(self, within: ContextFactory = nullcontext) -> None:
         """Resolves every service and every standalone request view. Raises DefinitionError.
 
         Request views may read roles that only their service defines, so they are checked as part
@@ -96,7 +96,7 @@ class Library:
     def _resolve(self, context: str, service: FeatureService) -> set[str]:
         """Validates a service and returns the role names of its views."""
         try:
-            members = Members(self, service)
+            members = ServiceMembers(self, service)
             if not members.sources_without_schema():
                 resolve(self, service)
             return set(members.by_role)
@@ -126,7 +126,7 @@ class Library:
         Versions that can no longer be computed because their source has changed are omitted.
         """
         sources = {source.name: source for source in self.sources()}
-        views = (_on_source(view, sources.get(view.source.name)) for view in self._earlier)
+        views = (_rebind_source(view, sources.get(view.source.name)) for view in self._earlier)
         earlier = {(view.name, view.fingerprint): view for view in views if view is not None}
         names = {name for name, _ in earlier}
         current = {(view.name, view.fingerprint) for view in self.views() if view.name in names}
@@ -160,14 +160,14 @@ class Library:
 
     def service(self, name: str) -> FeatureService:
         """The feature service with this name. Raises NotFound with a hint."""
-        if (FeatureService, name) not in self._definitions and self._names_a_view(name):
+        if (FeatureService, name) not in self._definitions and self._is_view_name(name):
             raise NotFound(
                 f"{name!r} is a view, not a feature service",
                 f"Write {name}:* for all its features.",
             )
         return self._get(FeatureService, name)
 
-    def _names_a_view(self, name: str) -> bool:
+    def _is_view_name(self, name: str) -> bool:
         return any((kind, name) in self._definitions for kind in (FeatureView, RequestView))
 
     def any_view(self, name: str) -> FeatureView | RequestView:
@@ -189,10 +189,10 @@ class Library:
         """
         versions: list[FeatureView | RequestView] = []
         versions += [view for view in self.earlier_views() if view.name == name]
-        if not versions or self._names_a_view(name):
+        if not versions or self._is_view_name(name):
             versions.append(self.any_view(name))
         for version in versions:
-            if is_meaning(version, fingerprint):
+            if matches_fingerprint(version, fingerprint):
                 return version
         fingerprints = ", ".join(version.fingerprint for version in versions)
         raise NotFound(
@@ -224,7 +224,7 @@ class Library:
         return list(self._definitions.values())
 
 
-def _parts(definition: Definition) -> list[Definition]:
+def _dependencies(definition: Definition) -> list[Definition]:
     if isinstance(definition, Source):
         return [join.view for join in definition.joined_views]
     if isinstance(definition, FeatureView):
@@ -235,9 +235,9 @@ def _parts(definition: Definition) -> list[Definition]:
     return []
 
 
-def _same_meaning(a: Definition, b: Definition) -> bool:
+def _is_equivalent(a: Definition, b: Definition) -> bool:
     a_data, b_data = to_data(a), to_data(b)
-    return bool(a_data == b_data or silent(a_data) == silent(b_data))
+    return bool(a_data == b_data or strip_metadata(a_data) == strip_metadata(b_data))
 
 
 def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
@@ -261,7 +261,7 @@ def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) ->
     return definition
 
 
-def _on_source(view: FeatureView, source: Definition | None) -> FeatureView | None:
+def _rebind_source(view: FeatureView, source: Definition | None) -> FeatureView | None:
     """Rebinds a view to its current source. Returns None if that would change its values.
 
     The view retains its original joins.
@@ -283,5 +283,5 @@ def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
     Raises BadInput for an invalid reference, NotFound for an unknown name or fingerprint, and
     DefinitionError for definitions that do not fit together.
     """
-    check_kind("resolve()", "library", library, Library)
+    check_type("resolve()", "library", library, Library)
     return resolve_service(library, service_of(library, refs))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.derivation import needed_for, read_features
+from tondo.features.language.derivation import read_features, with_dependencies
 from tondo.features.language.expressions import Expr
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
@@ -57,7 +57,7 @@ class ViewPlan(ByValue):
     ) -> ViewPlan:
         """Builds the plan for these features of a view, including their dependencies."""
         order = view.evaluation_order()
-        needed = needed_for(features, view.derived, order)
+        needed = with_dependencies(features, view.derived, order)
         aggregations = {n: a for n, a in view.aggregations.items() if n in needed}
         derived = tuple((name, view.derived[name]) for name in order if name in needed)
         return cls(role, view, key_columns, features, aggregations, derived, view.dtypes())
@@ -138,9 +138,9 @@ def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     needed = {output.ref for output in outputs}
     requests: list[RequestPlan] = []
     for request in reversed(plan.requests):  # each may read features of earlier ones
-        requests.insert(0, _request(request, needed))
+        requests.insert(0, _prune_request(request, needed))
         needed |= {read for _, expr in requests[0].derived for read in read_features(expr)}
-    views = [_view(view, needed) for view in plan.views]
+    views = [_prune_view(view, needed) for view in plan.views]
     read = tuple(view for view in views if view.features)
     keys = {name for view in read for name in view.key_columns}
     return replace(
@@ -153,15 +153,15 @@ def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     )
 
 
-def _view(plan: ViewPlan, needed: Collection[str]) -> ViewPlan:
+def _prune_view(plan: ViewPlan, needed: Collection[str]) -> ViewPlan:
     features = tuple(name for name in plan.features if f"{plan.role}:{name}" in needed)
     return ViewPlan.of(plan.role, plan.view, plan.key_columns, features)
 
 
-def _request(plan: RequestPlan, needed: Collection[str]) -> RequestPlan:
+def _prune_request(plan: RequestPlan, needed: Collection[str]) -> RequestPlan:
     features = tuple(name for name in plan.features if f"{plan.view.name}:{name}" in needed)
     derived = dict(plan.derived)
-    required = needed_for(features, derived, tuple(derived))
+    required = with_dependencies(features, derived, tuple(derived))
     return replace(
         plan,
         features=features,

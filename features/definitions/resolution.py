@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.definitions.fingerprint import is_meaning
+from tondo.features.definitions.fingerprint import matches_fingerprint
 from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.views import (
     FeatureService,
@@ -20,13 +20,13 @@ from tondo.features.definitions.views import (
 from tondo.features.errors import BadInput, DefinitionError, NotFound
 from tondo.features.language.derivation import (
     infer_in_order,
-    needed_for,
     read_features,
-    renamed_refs,
+    rename_refs,
+    with_dependencies,
 )
 from tondo.features.language.expressions import Call, Expr
 from tondo.features.language.units import Quantity, Units
-from tondo.features.language.values import checked_value
+from tondo.features.language.values import validate_value
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean, short_name
@@ -56,12 +56,12 @@ def service_of(library: Library, refs: str | FeatureService) -> FeatureService:
 
 def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
     """Builds a service's plan. All of its sources must have a schema."""
-    members = Members(library, service)
+    members = ServiceMembers(library, service)
     views = tuple(members.view_plans())
     requests = _request_plans(members, views)
     _check_columns(service.name, views, requests)
     dtypes = _all_dtypes(views, requests)
-    defaults = _checked_defaults(service, dtypes)
+    defaults = _validate_defaults(service, dtypes)
     return ServicePlan(
         name=service.name,
         views=views,
@@ -85,7 +85,7 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
     )
 
 
-class Members:
+class ServiceMembers:
     """A service's views by role, with its ``outputs`` and all ``needed`` features.
 
     ``needed`` includes the features that request views read. The constructor checks every name and
@@ -116,14 +116,14 @@ class Members:
 
     def _add_outputs(self, member: ServiceMember) -> None:
         if isinstance(member, str):
-            role, features = self._parsed(member)
+            role, features = self._parse_ref(member)
         else:
             role, view = _with_role(member)
             features = tuple(_features(view))
         self.outputs.setdefault(role, {}).update(dict.fromkeys(features))
         self.needed.setdefault(role, {}).update(dict.fromkeys(features))
 
-    def _parsed(self, text: str) -> tuple[str, tuple[str, ...]]:
+    def _parse_ref(self, text: str) -> tuple[str, tuple[str, ...]]:
         name, colon, feature = text.partition(":")
         if not (name and colon and feature):
             raise BadInput(f"{text!r} is not a feature reference", "Write view:feature or view:*.")
@@ -148,7 +148,7 @@ class Members:
             version = library.meaning(name, pin) if pin else library.any_view(name)
             member = self._add(*_with_role(version))
         view = member.view if isinstance(member, ViewRole) else member
-        if pin and not is_meaning(view, pin):
+        if pin and not matches_fingerprint(view, pin):
             self._library.meaning(view.name, pin)
             raise DefinitionError(
                 f"{self._context}: {name!r} refers to both {name}@{view.fingerprint} and {address}",
@@ -161,12 +161,12 @@ class Members:
         pending = [(role, name) for role, features in self.outputs.items() for name in features]
         seen = set(pending)
         while pending:
-            for ref in self._reads(*pending.pop()):
+            for ref in self._dependencies(*pending.pop()):
                 if ref not in seen:
                     seen.add(ref)
                     pending.append(ref)
 
-    def _reads(self, role: str, feature: str) -> Iterator[tuple[str, str]]:
+    def _dependencies(self, role: str, feature: str) -> Iterator[tuple[str, str]]:
         member = self.by_role[role]
         if isinstance(member, ViewRole):
             return
@@ -234,7 +234,7 @@ def _features(member: Member) -> Mapping[str, Any]:
     return member.view.features if isinstance(member, ViewRole) else member.features
 
 
-def _request_plans(members: Members, views: Sequence[ViewPlan]) -> tuple[RequestPlan, ...]:
+def _request_plans(members: ServiceMembers, views: Sequence[ViewPlan]) -> tuple[RequestPlan, ...]:
     schema = {f"@{p.role}:{name}": p.dtypes[name] for p in views for name in p.features}
     plans = []
     requests = members.request_views()
@@ -247,7 +247,7 @@ def _request_plans(members: Members, views: Sequence[ViewPlan]) -> tuple[Request
     return tuple(plans)
 
 
-def over_outputs(plan: ServicePlan, expr: Expr) -> Expr:
+def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     """Converts the durations in an expression to the units of the output columns it reads.
 
     Raises DefinitionError if a unit is unclear.
@@ -295,8 +295,8 @@ def _request_plan(
     view: RequestView, features: tuple[str, ...], other_views: Mapping[str, DType]
 ) -> RequestPlan:
     order = view.evaluation_order()
-    needed = needed_for(features, view.features, order)
-    expressions = {n: _unpinned(view.features[n]) for n in order if n in needed}
+    needed = with_dependencies(features, view.features, order)
+    expressions = {n: _strip_fingerprints(view.features[n]) for n in order if n in needed}
     reads = {name for e in expressions.values() for name in e.names() if ":" in name}
     schema = {**view.request, **{n: dtype for n, dtype in other_views.items() if n in reads}}
     dtypes = infer_in_order(view.name, expressions, tuple(expressions), schema)
@@ -304,11 +304,11 @@ def _request_plan(
     return RequestPlan(view, features, tuple(expressions.items()), schema)
 
 
-def _unpinned(expr: Expr) -> Expr:
+def _strip_fingerprints(expr: Expr) -> Expr:
     """Replaces validated ``view@fingerprint:feature`` references with ``role:feature``."""
     external = [ref for ref in read_features(expr) if ":" in ref]
     names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external}
-    return renamed_refs(expr, names) if any(a != b for a, b in names.items()) else expr
+    return rename_refs(expr, names) if any(a != b for a, b in names.items()) else expr
 
 
 def _role(ref: str) -> str:
@@ -316,7 +316,7 @@ def _role(ref: str) -> str:
     return short_name(ref.partition(":")[0].partition("@")[0])
 
 
-def _checked_defaults(service: FeatureService, dtypes: Mapping[str, DType]) -> FrozenMap[Any]:
+def _validate_defaults(service: FeatureService, dtypes: Mapping[str, DType]) -> FrozenMap[Any]:
     context = f"service {service.name!r}: default of"
     for ref in service.defaults:
         if ref not in dtypes:
@@ -325,7 +325,7 @@ def _checked_defaults(service: FeatureService, dtypes: Mapping[str, DType]) -> F
             )
     try:
         values = {
-            r: checked_value(f"{context} {r}", v, dtypes[r]) for r, v in service.defaults.items()
+            r: validate_value(f"{context} {r}", v, dtypes[r]) for r, v in service.defaults.items()
         }
     except BadInput as error:
         raise DefinitionError(error.what, error.hint) from None

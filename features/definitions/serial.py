@@ -21,7 +21,7 @@ from tondo.features.durations import Duration
 from tondo.features.errors import DamagedData
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Lit, QueryTime, Ref
-from tondo.features.outside.places import PLACES
+from tondo.features.outside.places import EXTERNAL_TYPES
 from tondo.features.values.checks import BareNumber
 from tondo.features.values.frozen import FrozenMap
 
@@ -42,7 +42,7 @@ def to_data(obj: Any) -> Any:
     if form is None:
         return int(obj) if type(obj) is BareNumber else obj
     values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
-    data = {name: _stored(name, value) for name, value in values.items()}
+    data = {name: _encode_field(name, value) for name, value in values.items()}
     return {"is": form.name} | {n: part for n, part in data.items() if part or n not in _OPTIONAL}
 
 
@@ -53,7 +53,7 @@ def from_data(data: Any) -> Any:
     try:
         form = _FORMS_BY_NAME[data["is"]]
         parts = {name: data[name] for name in form.fields if name in data}  # old data lacks some
-        return form.make(**{name: _restored(name, part, form) for name, part in parts.items()})
+        return form.make(**{name: _decode_field(name, part, form) for name, part in parts.items()})
     except (KeyError, TypeError) as error:
         raise DamagedData(f"the data is not a stored definition: {error}") from error
 
@@ -63,51 +63,51 @@ def canonical(data: Any) -> bytes:
     return orjson.dumps(data, option=orjson.OPT_SORT_KEYS)
 
 
-def _stored(field: str, value: Any) -> Any:
+def _encode_field(field: str, value: Any) -> Any:
     if field in ("value", "default"):
-        return _scalar(value)
+        return _encode_scalar(value)
     if isinstance(value, Mapping):
-        convert = _scalar if field in _PLAIN_MAPS else to_data
+        convert = _encode_scalar if field in _PLAIN_MAPS else to_data
         return [[name, convert(part)] for name, part in value.items()]
     if isinstance(value, (tuple, list)):
-        return [_stored("", part) for part in value]
+        return [_encode_field("", part) for part in value]
     return to_data(value)
 
 
-def _restored(field: str, data: Any, form: _Form) -> Any:
+def _decode_field(field: str, data: Any, form: _StoredForm) -> Any:
     if field in ("value", "default"):
-        return _unscalar(data)
+        return _decode_scalar(data)
     if field in _DURATIONS and type(data) is int and form.name != "plan":
         return Duration(data)
     if field in form.maps and data is not None:
-        convert = _unscalar if field in _PLAIN_MAPS else from_data
+        convert = _decode_scalar if field in _PLAIN_MAPS else from_data
         return {name: convert(part) for name, part in data}
     if isinstance(data, list):
-        return tuple(_restored("", part, form) for part in data)
+        return tuple(_decode_field("", part, form) for part in data)
     return from_data(data)
 
 
-def _scalar(value: Any) -> Any:
+def _encode_scalar(value: Any) -> Any:
     """Wraps NaN and infinities, which JSON lacks, and maps, so that they stay distinguishable."""
     if isinstance(value, float) and not math.isfinite(value):
         return {"float": repr(value)}
     if isinstance(value, list):
-        return [_scalar(item) for item in value]
+        return [_encode_scalar(item) for item in value]
     if isinstance(value, Mapping):
-        return {"map": {name: _scalar(item) for name, item in value.items()}}
+        return {"map": {name: _encode_scalar(item) for name, item in value.items()}}
     return value
 
 
-def _unscalar(value: Any) -> Any:
+def _decode_scalar(value: Any) -> Any:
     if isinstance(value, list):
-        return [_unscalar(item) for item in value]
+        return [_decode_scalar(item) for item in value]
     if isinstance(value, Mapping) and "map" in value:
-        return {name: _unscalar(item) for name, item in value["map"].items()}
+        return {name: _decode_scalar(item) for name, item in value["map"].items()}
     return float(value["float"]) if isinstance(value, Mapping) else value
 
 
 @dataclass(frozen=True, slots=True)
-class _Form:
+class _StoredForm:
     """The serialization format of a class.
 
     ``fields`` maps the stored names, which are also the arguments of ``make``, to attributes.
@@ -120,9 +120,11 @@ class _Form:
     maps: Collection[str] = ()
 
 
-def _form(name: str, kind: type, *maps: str) -> _Form:
+def _form(name: str, kind: type, *maps: str) -> _StoredForm:
     """Returns the format for a class whose fields are stored under their attribute names."""
-    return _Form(name, kind, {part.name: part.name for part in fields(kind) if part.init}, maps)
+    return _StoredForm(
+        name, kind, {part.name: part.name for part in fields(kind) if part.init}, maps
+    )
 
 
 def _plan(**parts: Any) -> ServicePlan:
@@ -138,12 +140,12 @@ def _view_plan(role: str, view: Any, keys: tuple[str, ...], features: tuple[str,
     return ViewPlan.of(role, view, keys, features)
 
 
-_ABOUT = {name: name for name in ("name", "description", "owner", "tags")}
-_FORMS: dict[type, _Form] = {
+_METADATA_FIELDS = {name: name for name in ("name", "description", "owner", "tags")}
+_FORMS: dict[type, _StoredForm] = {
     Aggregation: _form("aggregation", Aggregation),
     Call: _form("call", Call),
     Col: _form("col", Col),
-    Entity: _Form("entity", Entity, {**_ABOUT, "key": "keys", "type": "types"}),
+    Entity: _StoredForm("entity", Entity, {**_METADATA_FIELDS, "key": "keys", "type": "types"}),
     FeatureService: _form("service", FeatureService, "defaults"),
     FeatureView: _form("view", FeatureView, "features"),
     Expect: _form("expect", Expect, "rows"),
@@ -154,15 +156,15 @@ _FORMS: dict[type, _Form] = {
     Ref: _form("ref", Ref),
     RequestPlan: _form("request_plan", RequestPlan, "schema"),
     RequestView: _form("request_view", RequestView, "request", "features"),
-    ServicePlan: _Form("plan", _plan, _form("", ServicePlan).fields, ("defaults", "unread")),
+    ServicePlan: _StoredForm("plan", _plan, _form("", ServicePlan).fields, ("defaults", "unread")),
     Source: _form("source", Source, "schema", "units", "read_as"),
-    ViewPlan: _Form(
+    ViewPlan: _StoredForm(
         "view_plan",
         _view_plan,
         {"role": "role", "view": "view", "keys": "key_columns", "features": "features"},
     ),
     ViewRole: _form("role", ViewRole, "key"),
-    **{kind: _form(kind.__name__.lower(), kind) for kind in PLACES},
+    **{kind: _form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
 }
 _FORMS_BY_NAME = {form.name: form for form in _FORMS.values()}
-_FORMS_BY_NAME["lit"] = _Form("lit", _lit, _FORMS[DurationLit].fields)
+_FORMS_BY_NAME["lit"] = _StoredForm("lit", _lit, _FORMS[DurationLit].fields)

@@ -16,18 +16,23 @@ from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
 from tondo.features.outside.places import Outside
 from tondo.features.reading.format import BY_COLUMN, SERIAL, Format
-from tondo.features.stream.topics.place import SCHEME, topic_place
+from tondo.features.stream.topics.place import SCHEME, parse_topic_url
 from tondo.features.values.checks import (
-    check_kind,
-    check_texts,
-    checked_duration,
+    as_name_tuple,
+    check_strings,
+    check_type,
     is_array_like,
     set_fields,
-    strings,
+    validate_duration,
 )
 from tondo.features.values.dtypes import DType, dtype_of, is_list
 from tondo.features.values.frozen import ByValue, FrozenMap
-from tondo.features.values.naming import checked_column, checked_name, checked_table, did_you_mean
+from tondo.features.values.naming import (
+    did_you_mean,
+    validate_column_name,
+    validate_name,
+    validate_table_name,
+)
 
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, ViewRole
@@ -36,9 +41,9 @@ DEAD_LETTERS = "_dead_letters"
 """The name suffix of the table that holds a source's rejected rows."""
 APPENDED = "__appended_at"
 """The default ``available_at`` of a streamed source: when the log appended an event."""
-_ADDED = frozenset({APPENDED, HELD_SINCE, ARRIVED})
+_SYSTEM_COLUMNS = frozenset({APPENDED, HELD_SINCE, ARRIVED})
 """Columns that Tondo adds, which input rows do not contain."""
-_OF_EVENTS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
+_EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -64,15 +69,15 @@ class Entity(ByValue):
     types: tuple[DType, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        checked_name("entity", self.name)
+        validate_name("entity", self.name)
         context = f"entity {self.name!r}"
-        check_texts(context, description=self.description, owner=self.owner)
-        keys = tuple(checked_column(context, key) for key in strings(self.key))
+        check_strings(context, description=self.description, owner=self.owner)
+        keys = tuple(validate_column_name(context, key) for key in as_name_tuple(self.key))
         has_type_list = isinstance(self.type, (tuple, list))
         types = tuple(
             dtype_of(t) for t in (self.type if has_type_list else [self.type] * len(keys))
         )
-        set_fields(self, keys=keys, types=types, tags=strings(self.tags))
+        set_fields(self, keys=keys, types=types, tags=as_name_tuple(self.tags))
         self._check_keys()
         record(self)
 
@@ -161,7 +166,7 @@ class Source(ByValue):
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
     def __post_init__(self) -> None:
-        checked_name("source", self.name)
+        validate_name("source", self.name)
         for option in ("event_time", "available_at", "sequence", "before_image", "bucket_by"):
             value = getattr(self, option)
             if isinstance(value, list | set | dict | Expr) or is_array_like(value):
@@ -170,15 +175,15 @@ class Source(ByValue):
                     f"Write {option}='some_column'.",
                 )
         if is_array_like(self.joins):
-            check_kind(f"source {self.name!r}", "joins", self.joins, tuple | list)
+            check_type(f"source {self.name!r}", "joins", self.joins, tuple | list)
         self._set_table()
         self._set_stream()
         set_fields(
             self,
-            lateness=checked_duration(f"source {self.name!r}", "lateness", self.lateness, least=0),
-            keep=checked_duration(f"source {self.name!r}", "keep", self.keep, least=DAY),
+            lateness=validate_duration(f"source {self.name!r}", "lateness", self.lateness, least=0),
+            keep=validate_duration(f"source {self.name!r}", "keep", self.keep, least=DAY),
         )
-        check_texts(f"source {self.name!r}", description=self.description, owner=self.owner)
+        check_strings(f"source {self.name!r}", description=self.description, owner=self.owner)
         if type(self.partitions) is not int or self.partitions < 1:
             raise DefinitionError(
                 f"source {self.name!r}: cannot have {self.partitions!r} partitions",
@@ -190,8 +195,8 @@ class Source(ByValue):
         set_fields(self, available_at=self.available_at or available_at)
         self._set_event_id()
         self._check_times()
-        for name in set(self.named_columns) - _ADDED:
-            checked_column(f"source {self.name!r}", name)
+        for name in set(self.named_columns) - _SYSTEM_COLUMNS:
+            validate_column_name(f"source {self.name!r}", name)
         self._set_format()
         self._set_expect()
         self._set_joins()
@@ -223,10 +228,10 @@ class Source(ByValue):
 
     def _set_table(self) -> None:
         if self.at is None:
-            checked_table(self.table)
+            validate_table_name(self.table)
             return
         context = f"source {self.name!r}"
-        check_kind(context, "at", self.at, Outside)
+        check_type(context, "at", self.at, Outside)
         if self.table not in ("", str(self.at)):
             raise DefinitionError(f"{context} has both table= and at=", "Remove one of them.")
         for name in ("stream", "keep", "bucket_by"):
@@ -240,14 +245,14 @@ class Source(ByValue):
     def _set_stream(self) -> None:
         """Validates ``stream``. An external topic is copied to a stream named after the source."""
         if self.stream is not None:
-            check_kind(f"source {self.name!r}", "stream", self.stream, str)
+            check_type(f"source {self.name!r}", "stream", self.stream, str)
         if self.stream is not None and self.stream.startswith(SCHEME):
             set_fields(self, topic=self.stream, stream=self.name)
         if self.topic is not None:
-            check_texts(f"source {self.name!r}", topic=self.topic)
-            topic_place(self.name, self.topic)
+            check_strings(f"source {self.name!r}", topic=self.topic)
+            parse_topic_url(self.name, self.topic)
         if self.stream is not None:
-            checked_name("stream", self.stream)
+            validate_name("stream", self.stream)
 
     def _set_expect(self) -> None:
         if self.expect is None:
@@ -285,9 +290,9 @@ class Source(ByValue):
         if not self.joins:
             set_fields(self, joins=None)
             return
-        from tondo.features.definitions.joined import checked_joins, joined_types
+        from tondo.features.definitions.joined import joined_types, validate_joins
 
-        joins = checked_joins(self.name, self.joins, self.keep)
+        joins = validate_joins(self.name, self.joins, self.keep)
         if self.before_image is not None:
             raise DefinitionError(
                 f"source {self.name!r} has joins= and before_image=: a row that cancels an earlier "
@@ -297,7 +302,7 @@ class Source(ByValue):
         set_fields(self, joins=joins, joined=FrozenMap(joined_types(joins)))
 
     def _set_facts(self) -> None:
-        for name in _OF_EVENTS:
+        for name in _EVENT_ONLY_OPTIONS:
             if getattr(self, name) is not None:
                 raise DefinitionError(
                     f"source {self.name!r} has {name}=, but no event_time=",
@@ -312,7 +317,7 @@ class Source(ByValue):
 
     def _set_event_id(self) -> None:
         if self.event_id is not None:
-            names = strings(self.event_id)
+            names = as_name_tuple(self.event_id)
             if not names or len(set(names)) != len(names):
                 raise DefinitionError(
                     f"source {self.name!r}: event_id= is empty or has a duplicate column",
@@ -336,9 +341,11 @@ class Source(ByValue):
 
     def _set_schema(self, schema: Mapping[str, Any]) -> None:
         context = f"source {self.name!r}"
-        check_kind(context, "schema", schema, Mapping)
-        declared = {name: kind for name, kind in schema.items() if name not in _ADDED}
-        columns = {checked_column(context, name): dtype_of(kind) for name, kind in declared.items()}
+        check_type(context, "schema", schema, Mapping)
+        declared = {name: kind for name, kind in schema.items() if name not in _SYSTEM_COLUMNS}
+        columns = {
+            validate_column_name(context, name): dtype_of(kind) for name, kind in declared.items()
+        }
         if self.available_at == APPENDED:
             columns[APPENDED] = "time"
         if self.has_facts:
@@ -403,7 +410,7 @@ class Source(ByValue):
     @property
     def id_columns(self) -> tuple[str, ...]:
         """The columns of the event id; none if the source declares no id."""
-        return () if self.event_id is None else strings(self.event_id)
+        return () if self.event_id is None else as_name_tuple(self.event_id)
 
     @property
     def unique_columns(self) -> tuple[str, ...]:
@@ -457,7 +464,7 @@ class Source(ByValue):
     @property
     def given_columns(self) -> dict[str, DType]:
         """The columns expected in input rows: all except the time columns that Tondo adds."""
-        return {name: dtype for name, dtype in self.columns.items() if name not in _ADDED}
+        return {name: dtype for name, dtype in self.columns.items() if name not in _SYSTEM_COLUMNS}
 
     def deciding_columns(self, read: Iterable[str]) -> tuple[str, ...]:
         """Returns the columns that break ties between rows with the same event id, in order.
@@ -479,7 +486,7 @@ class Source(ByValue):
         return replace(self, schema=dict(columns))
 
 
-def too_early(source: Source, tolerance: int) -> str:
+def future_event_reason(source: Source, tolerance: int) -> str:
     """The reason for rejecting an event whose availability time is over ``tolerance`` µs ahead."""
     margin = f"more than {duration(tolerance)} " if tolerance else ""
     return f"{source.available_at} is {margin}in the future"

@@ -41,14 +41,14 @@ class Subject:
         """Returns a copy that matches only on these columns."""
         return replace(self, columns=tuple(dict.fromkeys(columns)))
 
-    def also_in(self, features: Mapping[str, bool]) -> Subject:
+    def with_feature_columns(self, features: Mapping[str, bool]) -> Subject:
         """Adds feature columns to match on, each mapped to whether numbers in it can match."""
         if len(self.values) > 1:
             return self
         texts = frozenset(name for name, is_number in features.items() if not is_number)
         return replace(self.within([*self.columns, *zip(features)]), text_only=texts)
 
-    def also_as(self, rows: Iterable[pa.Table]) -> Subject:
+    def with_known_rows(self, rows: Iterable[pa.Table]) -> Subject:
         """Returns a copy that also matches rows equal to these rows."""
         return replace(self, known_rows=tuple(table for table in rows if table.num_rows))
 
@@ -67,10 +67,10 @@ class Subject:
 
     def values_as(self, kinds: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
         """Converts the key to these Arrow types, such as "7" to 7. Returns None if it cannot."""
-        values = tuple(map(_converted, self.values, self.entity.types, kinds))
+        values = tuple(map(_convert_key_part, self.values, self.entity.types, kinds))
         return None if None in values else values
 
-    def ways(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
+    def keys_by_columns(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
         """Maps each group of key columns in a schema to the key, converted to their types."""
         present = (names for names in self.columns if set(names) <= set(schema.names))
         numbers = {f.name for f in schema if f.name in self.text_only and _is_number(f.type)}
@@ -80,31 +80,40 @@ class Subject:
 
     def columns_in(self, schema: pa.Schema) -> list[str]:
         """The columns of a table that ``rows_of`` reads."""
-        extra = (rows.column_names for rows in self._known_in(schema))
-        return list(dict.fromkeys(name for names in (*self.ways(schema), *extra) for name in names))
+        extra = (rows.column_names for rows in self._known_rows_for(schema))
+        return list(
+            dict.fromkeys(
+                name for names in (*self.keys_by_columns(schema), *extra) for name in names
+            )
+        )
 
     def rows_of(self, rows: pa.Table) -> Any:
         """Returns a boolean mask, without nulls, of the rows that belong to this entity."""
-        masks = [self._equal(rows, *item) for item in self.ways(rows.schema).items()]
-        masks += [is_among(rows, table) for table in self._known_in(rows.schema)]
+        masks = [self._key_mask(rows, *item) for item in self.keys_by_columns(rows.schema).items()]
+        masks += [is_among(rows, table) for table in self._known_rows_for(rows.schema)]
         return reduce(pc.or_, masks) if masks else pa.repeat(False, rows.num_rows)
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
         """Whether a row of Python values belongs to this entity; key parts may be strings."""
         return any(
-            all(_same(row.get(name), value) for name, value in zip(names, self.values, strict=True))
+            all(
+                _matches(row.get(name), value)
+                for name, value in zip(names, self.values, strict=True)
+            )
             for names in self.columns
         )
 
-    def _known_in(self, schema: pa.Schema) -> list[pa.Table]:
+    def _known_rows_for(self, schema: pa.Schema) -> list[pa.Table]:
         return [rows for rows in self.known_rows if set(rows.column_names) <= set(schema.names)]
 
-    def _equal(self, rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
+    def _key_mask(self, rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
         parts = []
         for name, value in zip(names, values, strict=True):
             column = rows.column(name)
             if is_compound(column.type):
-                same = (_same(cell, value, name in self.text_only) for cell in column.to_pylist())
+                same = (
+                    _matches(cell, value, name in self.text_only) for cell in column.to_pylist()
+                )
                 parts.append(pa.array(same, pa.bool_()))
             else:
                 parts.append(pc.equal(column, pa.scalar(value, column.type)))
@@ -143,7 +152,7 @@ def _as_float(value: Any) -> float | None:
     return None
 
 
-def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
+def _convert_key_part(value: Any, dtype: DType, kind: pa.DataType) -> Any:
     if kind == to_arrow(dtype):
         return value
     if dtype not in ("int", "str"):
@@ -160,10 +169,10 @@ def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
     return None
 
 
-def _same(cell: Any, value: Any, is_text_only: bool = False) -> bool:
+def _matches(cell: Any, value: Any, is_text_only: bool = False) -> bool:
     """Whether a cell matches a key part, even if it is stored as a different type."""
     if isinstance(cell, list | tuple):  # Arrow returns a map as a list of pairs
-        return any(_same(element, value, is_text_only) for element in cell)
+        return any(_matches(element, value, is_text_only) for element in cell)
     if is_text_only and not isinstance(cell, str):
         return False
     if isinstance(cell, float):

@@ -11,7 +11,7 @@ from typing import Any
 
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record
-from tondo.features.definitions.facts import check_lasting
+from tondo.features.definitions.facts import check_fact_view
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.durations import as_duration, duration, plain
 from tondo.features.errors import DefinitionError
@@ -22,20 +22,25 @@ from tondo.features.language.aggregations import (
     check_reversible,
     output_dtype,
 )
-from tondo.features.language.derivation import check_size, evaluation_order, infer_in_order, located
-from tondo.features.language.expressions import Expr, refuse_incomplete
+from tondo.features.language.derivation import (
+    check_size,
+    error_context,
+    evaluation_order,
+    infer_in_order,
+)
+from tondo.features.language.expressions import Expr, reject_incomplete_when
 from tondo.features.language.units import Quantity, Units, says_microseconds
 from tondo.features.values.checks import (
+    as_name_tuple,
     check_choice,
-    check_kind,
-    check_texts,
-    checked_duration,
+    check_strings,
+    check_type,
     set_fields,
-    strings,
+    validate_duration,
 )
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.frozen import ByValue, FrozenMap
-from tondo.features.values.naming import checked_column, checked_name, did_you_mean
+from tondo.features.values.naming import did_you_mean, validate_column_name, validate_name
 from tondo.features.values.windows import default_hop, hop_of
 
 Feature = Aggregation | Expr
@@ -69,25 +74,27 @@ class FeatureView(Computed):
     deprecated: str = ""
 
     def __post_init__(self) -> None:
-        checked_name("feature view", self.name)
-        check_kind(f"view {self.name!r}", "entity", self.entity, Entity)
-        check_kind(f"view {self.name!r}", "source", self.source, Source)
+        validate_name("feature view", self.name)
+        check_type(f"view {self.name!r}", "entity", self.entity, Entity)
+        check_type(f"view {self.name!r}", "source", self.source, Source)
         set_fields(
             self,
-            ttl=checked_duration(f"view {self.name!r}", "ttl", self.ttl),
-            hop=checked_duration(f"view {self.name!r}", "hop", self.hop, least=1),
+            ttl=validate_duration(f"view {self.name!r}", "ttl", self.ttl),
+            hop=validate_duration(f"view {self.name!r}", "hop", self.hop, least=1),
         )
-        check_texts(f"view {self.name!r}", description=self.description, owner=self.owner,
+        check_strings(f"view {self.name!r}", description=self.description, owner=self.owner,
                     deprecated=self.deprecated)  # fmt: skip
         set_fields(
-            self, features=_checked_features(self.name, self.features), tags=strings(self.tags)
+            self,
+            features=_validate_features(self.name, self.features),
+            tags=as_name_tuple(self.tags),
         )
         for name, feature in self.features.items():
             self._check_feature(name, feature)
         self._check_hop()
-        self._check_kept()
+        self._check_retention()
         if self.source.has_facts:
-            check_lasting(self.name, self.source.name, self.aggregations, self.ttl)
+            check_fact_view(self.name, self.source.name, self.aggregations, self.ttl)
         if self.source.before_image is not None:
             check_reversible(self.name, self.aggregations, self.ttl)
         if self.source.is_open:
@@ -101,7 +108,7 @@ class FeatureView(Computed):
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
-            with located(f"{self.name}:{name}"):
+            with error_context(f"{self.name}:{name}"):
                 check_parts(feature)
             return
         columns = [read for read in feature.names() if not read.startswith("@")]
@@ -129,7 +136,7 @@ class FeatureView(Computed):
                 f"Use at most {duration(max_hop)}, or remove hop=.",
             )
 
-    def _check_kept(self) -> None:
+    def _check_retention(self) -> None:
         """Raises DefinitionError if the lake deletes events that a feature still has to count."""
         keep = self.source.keep
         if keep is None:
@@ -163,7 +170,7 @@ class FeatureView(Computed):
         self._check_keys(columns)
         dtypes = {}
         for name, aggregation in self.aggregations.items():
-            with located(f"{self.name}:{name}"):
+            with error_context(f"{self.name}:{name}"):
                 if self.source.before_image is not None:
                     check_infallible(aggregation, columns)
                 dtypes[name] = output_dtype(aggregation, columns)
@@ -234,14 +241,14 @@ def feature_quantities(view: FeatureView) -> dict[str, Quantity]:
     return units.features
 
 
-def _checked_features(view: str, features: Any) -> FrozenMap[Feature]:
-    check_kind(f"view {view!r}", "features", features, Mapping)
+def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
+    check_type(f"view {view!r}", "features", features, Mapping)
     if not features:
         raise DefinitionError(f"view {view!r} has no features", "Add at least one feature.")
     for name, feature in features.items():
-        checked_name("feature", name)
-        with located(f"{view}:{name}"):
-            refuse_incomplete(feature)
+        validate_name("feature", name)
+        with error_context(f"{view}:{name}"):
+            reject_incomplete_when(feature)
         if not isinstance(feature, (Aggregation, Expr)):
             raise DefinitionError(
                 f"{view}:{name} is a {type(feature).__name__}",
@@ -261,11 +268,11 @@ class ViewRole(ByValue):
     key: Mapping[str, str] = field(default_factory=FrozenMap)
 
     def __post_init__(self) -> None:
-        checked_name("role", self.role)
+        validate_name("role", self.role)
         context, entity = f"role {self.role!r}", self.view.entity
-        check_kind(context, "key", self.key, Mapping)
+        check_type(context, "key", self.key, Mapping)
         for name, column in self.key.items():
-            checked_column(context, column)
+            validate_column_name(context, column)
             if name not in entity.keys:
                 raise DefinitionError(
                     f"{context}: {name!r} is not a key of the entity {entity.name!r}",
@@ -297,13 +304,17 @@ class RequestView(Computed):
     tags: Sequence[str] = ()
 
     def __post_init__(self) -> None:
-        checked_name("request view", self.name)
+        validate_name("request view", self.name)
         context = f"request view {self.name!r}"
-        check_kind(context, "request", self.request, Mapping)
-        check_texts(context, description=self.description, owner=self.owner)
-        fields = {checked_column(context, n): dtype_of(kind) for n, kind in self.request.items()}
-        features = _checked_features(self.name, self.features)
-        set_fields(self, request=FrozenMap(fields), features=features, tags=strings(self.tags))
+        check_type(context, "request", self.request, Mapping)
+        check_strings(context, description=self.description, owner=self.owner)
+        fields = {
+            validate_column_name(context, n): dtype_of(kind) for n, kind in self.request.items()
+        }
+        features = _validate_features(self.name, self.features)
+        set_fields(
+            self, request=FrozenMap(fields), features=features, tags=as_name_tuple(self.tags)
+        )
         for name, feature in features.items():
             self._check_feature(name, feature)
         order = self.evaluation_order()
@@ -377,31 +388,33 @@ class FeatureService(ByValue):
     description: str = ""
 
     def __post_init__(self) -> None:
-        checked_name("feature service", self.name)
+        validate_name("feature service", self.name)
         context = f"service {self.name!r}"
         members = (self.views,) if isinstance(self.views, ServiceMember) else self.views
-        check_kind(context, "views", members, tuple | list)
-        check_kind(context, "defaults", self.defaults, Mapping)
-        check_texts(context, description=self.description, owner=self.owner)
-        defaults = {ref: _default(context, ref, value) for ref, value in self.defaults.items()}
+        check_type(context, "views", members, tuple | list)
+        check_type(context, "defaults", self.defaults, Mapping)
+        check_strings(context, description=self.description, owner=self.owner)
+        defaults = {
+            ref: _validate_default(context, ref, value) for ref, value in self.defaults.items()
+        }
         set_fields(self, views=tuple(members), defaults=FrozenMap(defaults))
         if not self.views:
             raise DefinitionError(f"{context} has no views", "Add at least one view.")
         for member in self.views:
-            check_kind(context, "views", member, ServiceMember)
+            check_type(context, "views", member, ServiceMember)
         set_fields(
             self,
-            max_staleness=checked_duration(context, "max_staleness", self.max_staleness, least=1),
-            lag=checked_duration(context, "lag", self.lag, least=0) or 0,
+            max_staleness=validate_duration(context, "max_staleness", self.max_staleness, least=1),
+            lag=validate_duration(context, "lag", self.lag, least=0) or 0,
         )
         check_choice(context, "clock", self.clock, ("wall", "replay"))
         check_choice(context, "on_stale", self.on_stale, ("default", "error"))
         record(self)
 
 
-def _default(context: str, ref: str, value: Any) -> Any:
+def _validate_default(context: str, ref: str, value: Any) -> Any:
     """Validates a default. Durations are rejected unless the feature's name indicates µs."""
-    check_kind(context, "a key of defaults", ref, str)
+    check_type(context, "a key of defaults", ref, str)
     if (length := as_duration(value)) is value:
         return plain(value)  # a plan warns if it looks like a duration in the wrong unit
     if not says_microseconds(str(ref)):

@@ -36,8 +36,8 @@ CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, 
 """The exceptions that Arrow raises for values it cannot convert."""
 _NUMBERS = frozenset({"int", "float"})
 _TIMES = frozenset({"time", "local time", "date", "text"})
-_shown = reprlib.Repr()
-_shown.maxstring = _shown.maxother = 80
+_short_repr = reprlib.Repr()
+_short_repr.maxstring = _short_repr.maxother = 80
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,28 +62,28 @@ class FrameColumn:
 def read_column(name: str, values: Any) -> FrameColumn:
     """Converts a pandas or Polars series, an Arrow or NumPy array, or any other collection."""
     if is_from("pandas", values, "Series", "Index", "ExtensionArray"):
-        return _of_pandas(name, values)
+        return _from_pandas(name, values)
     if is_from("polars", values, "Series"):
-        return _of_polars(name, values)
+        return _from_polars(name, values)
     if isinstance(values, pa.Array | pa.ChunkedArray):
-        return _of_arrow(name, values)
+        return _from_arrow(name, values)
     if isinstance(values, np.ndarray) and values.dtype.kind != "O":
         with suppress(*CONVERSION_ERRORS):
-            return _of_arrow(name, pa.array(values))
-    return _of_python(name, list(values))
+            return _from_arrow(name, pa.array(values))
+    return _from_python(name, list(values))
 
 
-def _of_pandas(name: str, series: Any) -> FrameColumn:
+def _from_pandas(name: str, series: Any) -> FrameColumn:
     dtype = series.dtype
     if is_from("pandas", dtype, "SparseDtype"):
-        return _of_pandas(name, _array_of(series).astype(object))
+        return _from_pandas(name, _array_of(series).astype(object))
     if is_from("pandas", dtype, "CategoricalDtype"):
-        return _of_categorical(name, _array_of(series))
+        return _from_categorical(name, _array_of(series))
     if dtype.name != "object":
         with suppress(*CONVERSION_ERRORS):
-            column = _of_arrow(name, pa.array(series, from_pandas=True))
+            column = _from_arrow(name, pa.array(series, from_pandas=True))
             return replace(column, pandas_type=_nullable_type(dtype))
-    return _of_python(name, [None if is_nan(value) else value for value in series.tolist()])
+    return _from_python(name, [None if is_nan(value) else value for value in series.tolist()])
 
 
 def _array_of(series: Any) -> Any:
@@ -98,37 +98,37 @@ def _nullable_type(dtype: Any) -> str:
     return ""
 
 
-def _of_categorical(name: str, categorical: Any) -> FrameColumn:
-    categories = _of_pandas(name, categorical.categories)
+def _from_categorical(name: str, categorical: Any) -> FrameColumn:
+    categories = _from_pandas(name, categorical.categories)
     if categories.is_text_copy:  # the values in use may still have one type
-        return _of_pandas(name, categorical.astype(object))
+        return _from_pandas(name, categorical.astype(object))
     codes = pa.array(categorical.codes, mask=categorical.codes < 0)
     labels = categories.values
     if isinstance(labels.type, pa.BaseExtensionType):
         labels = categories.stored  # pandas cannot restore categories of intervals from Arrow
     if isinstance(labels, pa.ChunkedArray):
         labels = labels.combine_chunks()
-    return _of_arrow(
+    return _from_arrow(
         name, pa.DictionaryArray.from_arrays(codes, labels, ordered=bool(categorical.ordered))
     )
 
 
-def _of_polars(name: str, series: Any) -> FrameColumn:
+def _from_polars(name: str, series: Any) -> FrameColumn:
     # Polars exports objects as their memory addresses, and 128-bit integers in a private format.
     if any(word in str(series.dtype.base_type()) for word in ("Object", "Int128")):
-        return _of_python(name, series.to_list())
+        return _from_python(name, series.to_list())
     try:
-        column = _of_arrow(name, series.to_arrow())
+        column = _from_arrow(name, series.to_arrow())
         return replace(column, was_view=is_from("polars", series.dtype, "String"))
     except CONVERSION_ERRORS:
-        return _of_python(name, series.to_list())
+        return _from_python(name, series.to_list())
 
 
-def _of_arrow(name: str, values: Any) -> FrameColumn:
+def _from_arrow(name: str, values: Any) -> FrameColumn:
     if pa.types.is_run_end_encoded(values.type):
         values = pc.run_end_decode(values)
     if getattr(values.type, "extension_name", "") in ("pandas.period", "pandas.interval"):
-        texts = _texts(values.type.to_pandas_dtype().__from_arrow__(values).tolist())
+        texts = _to_strings(values.type.to_pandas_dtype().__from_arrow__(values).tolist())
         return FrameColumn(name, values, texts)
     was_view = pa.types.is_string_view(values.type)
     try:
@@ -139,7 +139,7 @@ def _of_arrow(name: str, values: Any) -> FrameColumn:
     except CONVERSION_ERRORS:
         what = f"column {name!r} has the type {values.type}, which features cannot read"
         problem = BadInput(what, "Convert it to numbers, text or times.")
-        return FrameColumn(name, values, _texts(values.to_pylist()), problem=problem)
+        return FrameColumn(name, values, _to_strings(values.to_pylist()), problem=problem)
     return FrameColumn(name, values, stored, was_view=was_view)
 
 
@@ -155,7 +155,7 @@ def _without_views(kind: pa.DataType) -> pa.DataType:
         return pa.large_binary()
     if pa.types.is_dictionary(kind):
         return pa.dictionary(kind.index_type, _without_views(kind.value_type), kind.ordered)
-    return _with_parts(kind, _without_views)
+    return _map_child_types(kind, _without_views)
 
 
 def _stored_type(kind: pa.DataType) -> pa.DataType:
@@ -165,14 +165,16 @@ def _stored_type(kind: pa.DataType) -> pa.DataType:
         return kind if is_text else _stored_type(kind.value_type)
     if pa.types.is_fixed_size_list(kind):
         kind = pa.list_(kind.value_field)
-    return _with_parts(kind, _stored_part)
+    return _map_child_types(kind, _stored_part)
 
 
 def _stored_part(kind: pa.DataType) -> pa.DataType:
     return _stored_type(kind.value_type if pa.types.is_dictionary(kind) else kind)
 
 
-def _with_parts(kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+def _map_child_types(
+    kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType]
+) -> pa.DataType:
     """Applies ``change`` to the child types of a list or struct type."""
     if pa.types.is_struct(kind):
         return pa.struct([field.with_type(change(field.type)) for field in kind])
@@ -182,11 +184,11 @@ def _with_parts(kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType])
     return kind
 
 
-def _of_python(name: str, values: list[Any]) -> FrameColumn:
+def _from_python(name: str, values: list[Any]) -> FrameColumn:
     types = set(map(type, values)) - {type(None)}
     if len(types) <= 1 and types <= {*PLAIN, list, np.ndarray}:  # the usual case, and fast
         with suppress(*CONVERSION_ERRORS):
-            return _of_arrow(name, pa.array(values))
+            return _from_arrow(name, pa.array(values))
     if types & {Duration, ScaledDuration} and not says_microseconds(name):
         logging.getLogger("tondo").warning(
             "the column %r has durations, which are read as numbers of microseconds. For another "
@@ -198,11 +200,11 @@ def _of_python(name: str, values: list[Any]) -> FrameColumn:
     if not kinds <= _NUMBERS:
         values = [None if is_nan(value) else value for value in values]
     if (array := _array(values, kinds)) is not None:
-        return _of_arrow(name, array)
-    texts = _texts(values)
+        return _from_arrow(name, array)
+    texts = _to_strings(values)
     # Text in ISO 8601 says for each time whether it has a zone, so features can read it.
     is_readable = len(kinds) > 1 and kinds <= _TIMES
-    problem = None if is_readable else _problem(name, values)
+    problem = None if is_readable else _conversion_error(name, values)
     return FrameColumn(name, texts, texts, is_text_copy=True, problem=problem)
 
 
@@ -226,29 +228,31 @@ def _conversions(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.Array]]:
     if kinds <= _NUMBERS:
         return [pa.array]
     if kinds <= {"decimal", *_NUMBERS}:
-        as_floats = _each(lambda number: number if isinstance(number, int) else float(number))
+        as_floats = _elementwise(
+            lambda number: number if isinstance(number, int) else float(number)
+        )
         return [as_floats] if "float" in kinds else [pa.array, as_floats]
     if kinds == {"uuid"}:
-        return [_each(lambda uuid: uuid.bytes, pa.uuid())]
+        return [_elementwise(lambda uuid: uuid.bytes, pa.uuid())]
     if kinds == {"uuid", "text"}:
-        return [_each(str)]
+        return [_elementwise(str)]
     if kinds == {"time"}:  # Arrow has no name for some zones
-        return [pa.array, _each(lambda moment: moment.astimezone(UTC))]
+        return [pa.array, _elementwise(lambda moment: moment.astimezone(UTC))]
     return [pa.array, nan_as_null] if len(kinds) == 1 else []
 
 
-def _each(
+def _elementwise(
     convert: Callable[[Any], Any], kind: pa.DataType | None = None
 ) -> Callable[[Sequence[Any]], pa.Array]:
     return lambda values: pa.array([None if v is None else convert(v) for v in values], kind)
 
 
-def _texts(values: Sequence[Any]) -> pa.Array:
+def _to_strings(values: Sequence[Any]) -> pa.Array:
     present = (None if is_nan(value) else python_value(value) for value in values)
     return pa.array(map(text_of, present), pa.string())
 
 
-def _problem(name: str, values: Sequence[Any]) -> BadInput:
+def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
     """Builds the error for the first incompatible value, which is found by bisection."""
     good, bad = 0, len(values)
     while bad - good > 1:
@@ -258,12 +262,13 @@ def _problem(name: str, values: Sequence[Any]) -> BadInput:
         else:
             good = middle
     value = values[bad - 1]
-    prefix = f"column {name!r}, row {bad}: {_shown.repr(value)}"
+    prefix = f"column {name!r}, row {bad}: {_short_repr.repr(value)}"
     if _array([value], _kinds([value])) is None:
         hint = "Use valid text, times, or numbers of at most 64 bits."
         return BadInput(f"{prefix} is not a value that features can read", hint)
     first = next(each for each in values if each is not None and not is_nan(each))
     return BadInput(
-        f"{prefix} has a different type from the values before it, such as {_shown.repr(first)}",
+        f"{prefix} has a different type from the values before it, such as "
+        f"{_short_repr.repr(first)}",
         "Use one type for the whole column, and None for missing values.",
     )

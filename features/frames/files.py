@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput
 from tondo.features.frames.columns import FrameColumn
 from tondo.features.frames.frame import Frame
-from tondo.features.reading.names import matched
+from tondo.features.reading.names import match_columns
 
 FILE_NAMES = ("rows.parquet", "rows.json")
 _PROBLEM = b"tondo.problem"
@@ -64,7 +64,7 @@ def with_views(column: FrameColumn) -> FrameColumn:
     if column.was_view:
         with suppress(pa.ArrowNotImplementedError):  # older versions of Arrow cannot write views
             views = column.stored.cast(pa.string_view())
-            _as_read(pa.schema([("text", views.type)]))
+            _round_trip_schema(pa.schema([("text", views.type)]))
             return replace(column, stored=views)
     return column
 
@@ -72,7 +72,7 @@ def with_views(column: FrameColumn) -> FrameColumn:
 def check_readable(file_name: str, schema: pa.Schema, needed: Iterable[str]) -> None:
     """Raises BadInput if a required column holds stringified, unconvertible values."""
     marked = {field.name: field.metadata for field in schema if _PROBLEM in (field.metadata or {})}
-    for name in matched(file_name, needed, schema.names).values() if marked else ():
+    for name in match_columns(file_name, needed, schema.names).values() if marked else ():
         if name in marked:
             raise BadInput(*orjson.loads(marked[name][_PROBLEM]))
 
@@ -85,7 +85,7 @@ def with_row_numbers(frame: Frame) -> Frame:
     return replace(frame, columns=[*frame.columns, FrameColumn(_ROW, numbers, numbers)])
 
 
-def restored(frame: Frame, result: pa.Table) -> pa.Table:
+def restore_columns(frame: Frame, result: pa.Table) -> pa.Table:
     """Replaces a result's leading columns with the caller's original frame columns.
 
     Columns that were converted for features, such as times from text, stay converted.
@@ -93,7 +93,7 @@ def restored(frame: Frame, result: pa.Table) -> pa.Table:
     if not frame.columns:
         return result
     positions = result[_ROW] if _ROW in result.column_names else None
-    input_schema = _as_read(stored_table(frame).schema)
+    input_schema = _round_trip_schema(stored_table(frame).schema)
     names, arrays = result.column_names[: len(input_schema)], result.columns[: len(input_schema)]
     result_columns = iter(zip(names, arrays, input_schema.types, strict=True))
     columns: list[FrameColumn] = []
@@ -102,7 +102,7 @@ def restored(frame: Frame, result: pa.Table) -> pa.Table:
         if values is not None and values.type != kind:
             columns.append(FrameColumn(name, values, values))
         elif name != _ROW:
-            columns.append(_rows_of(replace(column, name=name), positions))
+            columns.append(_take_rows(replace(column, name=name), positions))
     for column in columns:
         if column.is_text_copy:
             _log.warning("column %r has no Arrow type, so it was converted to strings", column.name)
@@ -113,14 +113,14 @@ def restored(frame: Frame, result: pa.Table) -> pa.Table:
     )
 
 
-def _as_read(schema: pa.Schema) -> pa.Schema:
+def _round_trip_schema(schema: pa.Schema) -> pa.Schema:
     """Returns the schema after a Parquet round trip, which turns seconds into ms, for example."""
     file = pa.BufferOutputStream()
     pq.write_table(schema.empty_table(), file)
     return pq.read_schema(pa.BufferReader(file.getvalue()))
 
 
-def _rows_of(column: FrameColumn, positions: pa.ChunkedArray | None) -> FrameColumn:
+def _take_rows(column: FrameColumn, positions: pa.ChunkedArray | None) -> FrameColumn:
     return column if positions is None else replace(column, values=column.values.take(positions))
 
 

@@ -13,11 +13,11 @@ import pyarrow as pa
 from tondo.features.errors import BadInput, TondoError
 from tondo.features.frames.columns import FrameColumn, read_column
 from tondo.features.frames.values import is_from, is_nan, python_value
-from tondo.features.reading.names import doubled, is_index
+from tondo.features.reading.names import duplicate_names, is_index
 from tondo.features.system.boundary import is_from_user_code, summary_of
 
-_KINDS_OF_ROWS = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
-_ROW_FORM = "Write each row as {'column': value}."
+_TABLE_HINT = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
+_ROW_HINT = "Write each row as {'column': value}."
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,27 +38,27 @@ def read_frame(rows: Any) -> Frame:
     if is_from("pandas", rows, "Series"):
         return read_frame([_pandas_row(rows)] if _is_pandas_row(rows) else rows.to_frame())
     if is_from("pandas", rows, "DataFrame"):
-        return _of_pandas(rows)
+        return _from_pandas(rows)
     if is_from("polars", rows, "LazyFrame"):
-        return read_frame(_evaluated(rows, rows.collect))
+        return read_frame(_evaluate(rows, rows.collect))
     if is_from("polars", rows, "Series"):
         is_struct = is_from("polars", rows.dtype, "Struct")
         return read_frame(rows.struct.unnest() if is_struct else rows.to_frame())
     if is_from("polars", rows, "DataFrame"):
-        return _of_columns([(column.name, column) for column in rows.get_columns()], rows.height)
+        return _from_columns([(column.name, column) for column in rows.get_columns()], rows.height)
     if isinstance(rows, Mapping):
-        return _of_mapping(rows)
+        return _from_mapping(rows)
     if isinstance(rows, np.ndarray) and rows.dtype.names:
-        return _of_mapping({name: rows[name] for name in rows.dtype.names})
+        return _from_mapping({name: rows[name] for name in rows.dtype.names})
     if is_from("pyarrow", rows, "Dataset", "Scanner"):
-        return read_frame(_evaluated(rows, rows.to_table))
+        return read_frame(_evaluate(rows, rows.to_table))
     if _is_arrow(rows) and not isinstance(rows, Sequence):
-        table = rows if isinstance(rows, pa.Table) else _evaluated(rows, lambda: pa.table(rows))
+        table = rows if isinstance(rows, pa.Table) else _evaluate(rows, lambda: pa.table(rows))
         columns = zip(table.column_names, table.columns, strict=True)
-        return _of_columns([(n, c) for n, c in columns if not is_index(n)], table.num_rows)
+        return _from_columns([(n, c) for n, c in columns if not is_index(n)], table.num_rows)
     if isinstance(rows, Iterable) and not isinstance(rows, str | bytes):
-        return _of_rows(_mappings(rows))
-    raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _KINDS_OF_ROWS)
+        return _from_rows(_mappings(rows))
+    raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _TABLE_HINT)
 
 
 def is_table(rows: Any) -> bool:
@@ -89,7 +89,7 @@ def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str
         if needed is None or column.name in needed:
             if column.problem is not None:
                 raise column.problem
-            columns[column.name] = _in_micros(column.stored).to_pylist()
+            columns[column.name] = _floor_to_micros(column.stored).to_pylist()
         else:
             columns[column.name] = [None] * frame.rows
     return [{name: values[row] for name, values in columns.items()} for row in range(frame.rows)]
@@ -106,11 +106,11 @@ def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict
             raise BadInput(f"{name} has {len(rows)} rows, not one", "Pass one row at a time.")
         return rows[0]
     if (mapping := _mapping(row)) is None:
-        raise BadInput(f"{name} is of type {type(row).__name__}, not a row", _ROW_FORM)
+        raise BadInput(f"{name} is of type {type(row).__name__}, not a row", _ROW_HINT)
     return {_name_of(column): python_value(value) for column, value in mapping.items()}
 
 
-def _in_micros(values: Any) -> Any:
+def _floor_to_micros(values: Any) -> Any:
     """Rounds timestamps down to µs, the precision of Python's datetime."""
     if not (pa.types.is_timestamp(values.type) and values.type.unit == "ns"):
         return values
@@ -122,7 +122,7 @@ def _is_arrow(rows: Any) -> bool:
     return hasattr(rows, "__arrow_c_stream__") or hasattr(rows, "__arrow_c_array__")
 
 
-def _evaluated(rows: Any, evaluate: Any) -> Any:
+def _evaluate(rows: Any, evaluate: Any) -> Any:
     """Runs a query or reads a stream of another library, which may fail in any way."""
     try:
         return evaluate()
@@ -130,7 +130,7 @@ def _evaluated(rows: Any, evaluate: Any) -> Any:
         if isinstance(error, TondoError) or is_from_user_code(error):
             raise
         what = f"cannot read rows of type {type(rows).__name__} as a table: {summary_of(error)}"
-        raise BadInput(what, f"Check that the rows can be computed. {_KINDS_OF_ROWS}") from error
+        raise BadInput(what, f"Check that the rows can be computed. {_TABLE_HINT}") from error
 
 
 def _name_of(label: Any) -> str:
@@ -140,15 +140,15 @@ def _name_of(label: Any) -> str:
     return label.decode(errors="replace") if isinstance(label, bytes) else str(label)
 
 
-def _of_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
+def _from_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
     names = [_name_of(label) for label, _ in columns]
-    for duplicate in sorted(doubled(names)):
+    for duplicate in sorted(duplicate_names(names)):
         raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop one of them.")
     pairs = zip(names, columns, strict=True)
     return Frame([read_column(name, values) for name, (_, values) in pairs], rows)
 
 
-def _of_pandas(frame: Any) -> Frame:
+def _from_pandas(frame: Any) -> Frame:
     index, columns = frame.index, [pair for pair in frame.items() if not is_index(str(pair[0]))]
     levels = [index.get_level_values(level) for level in range(index.nlevels)]
     for label, values in zip(index.names, levels, strict=True):
@@ -162,7 +162,7 @@ def _of_pandas(frame: Any) -> Frame:
                 f"the index {_name_of(label)!r} differs from the column of that name",
                 "Keep the column with reset_index(drop=True), or rename the index.",
             )
-    return _of_columns(columns, len(frame))
+    return _from_columns(columns, len(frame))
 
 
 def _is_same(column: Any, level: Any) -> bool:
@@ -174,7 +174,7 @@ def _is_same(column: Any, level: Any) -> bool:
     return a == b
 
 
-def _aligned(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
+def _align_series(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
     """Reindexes all pandas series to match the first series' index."""
     series = {n: values for n, values in columns.items() if is_from("pandas", values, "Series")}
     first = next(iter(series), None)
@@ -208,16 +208,16 @@ def _is_pandas_row(series: Any) -> bool:
 
 
 def _pandas_row(series: Any) -> dict[Any, Any]:
-    for duplicate in sorted(doubled(map(_name_of, series.index))):
+    for duplicate in sorted(duplicate_names(map(_name_of, series.index))):
         raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop one of them.")
     return {name: None if is_nan(value) else value for name, value in series.items()}
 
 
-def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
+def _from_mapping(columns: Mapping[Any, Any]) -> Frame:
     """Reads a mapping as columns, or as a single row if none of its values is a collection."""
     single = [name for name, values in columns.items() if not _is_collection(values)]
     if columns and len(single) == len(columns):
-        return _of_rows([columns])
+        return _from_rows([columns])
     if single:
         raise BadInput(
             f"{single[0]!r} is a single value, but other columns are lists",
@@ -226,12 +226,12 @@ def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
     if columns and all(isinstance(values, Mapping) for values in columns.values()):
         # As from DataFrame.to_dict(): each column maps the labels of the rows to its values.
         labels = dict.fromkeys(label for values in columns.values() for label in values)
-        return _of_rows([{n: values.get(row) for n, values in columns.items()} for row in labels])
+        return _from_rows([{n: values.get(row) for n, values in columns.items()} for row in labels])
     for name, values in columns.items():
         if isinstance(values, Mapping | set | frozenset):
             what = f"column {name!r} is a {type(values).__name__}, not a list of values"
             raise BadInput(what, "Pass a list of values for each column, in row order.")
-    sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in _aligned(columns).items()}
+    sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in _align_series(columns).items()}
     first = next(iter(sized), None)
     for name, values in sized.items():
         if len(values) != len(sized[first]):
@@ -239,7 +239,7 @@ def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
                 f"column {name!r} has {len(values)} values, but {first!r} has {len(sized[first])}",
                 "Make all columns the same length, and use None for missing values.",
             )
-    return _of_columns(list(sized.items()), len(sized[first]) if sized else 0)
+    return _from_columns(list(sized.items()), len(sized[first]) if sized else 0)
 
 
 def _is_collection(values: Any) -> bool:
@@ -247,9 +247,9 @@ def _is_collection(values: Any) -> bool:
     return isinstance(values, Iterable) and not is_scalar
 
 
-def _of_rows(rows: Sequence[Mapping[Any, Any]]) -> Frame:
+def _from_rows(rows: Sequence[Mapping[Any, Any]]) -> Frame:
     names = dict.fromkeys(name for row in rows for name in row)
-    return _of_columns([(name, [row.get(name) for row in rows]) for name in names], len(rows))
+    return _from_columns([(name, [row.get(name) for row in rows]) for name in names], len(rows))
 
 
 def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
@@ -259,7 +259,7 @@ def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
             description = repr(row)
             if len(description) > 80 or "\n" in description:
                 description = f"a value of type {type(row).__name__}"
-            raise BadInput(f"{description} is not a row", _ROW_FORM)
+            raise BadInput(f"{description} is not a row", _ROW_HINT)
         mappings.append(mapping)
     return mappings
 

@@ -11,21 +11,21 @@ from typing import Any, Never
 from tondo.features.durations import plain
 from tondo.features.errors import DefinitionError
 from tondo.features.language.attributes import SuggestsMethods, method_names
-from tondo.features.language.expressions import Expr, refused, uses_query_time, wrap
-from tondo.features.language.types import can_fail, infer, typed
-from tondo.features.values.checks import BareNumber, checked_duration, is_round_in_another_unit
+from tondo.features.language.expressions import Expr, raising_method, uses_query_time, wrap
+from tondo.features.language.types import annotate_types, can_fail, infer
+from tondo.features.values.checks import BareNumber, is_round_in_another_unit, validate_duration
 from tondo.features.values.dtypes import DType, is_list
 from tondo.features.values.frozen import ByValue
 from tondo.features.values.naming import did_you_mean
 
 COUNTS = frozenset({"count", "distinct", "approx_distinct"})
 NUMERIC = frozenset({"sum", "mean", "variance", "stddev", "approx_quantiles"})
-OF_LISTS = frozenset({"count", "first", "last"})
+LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
 MAX_GROUPS = 1_000
 MAX_DISTINCT = 10_000
 MAX_HISTOGRAM = 1_000
 
-_BY_NAME = (
+_OPERATOR_ERROR = (
     "aggregations do not support operators",
     "Add each one to features={…}, then combine them in a derived feature: ref('a') - ref('b').",
 )
@@ -64,7 +64,7 @@ class Aggregation(ByValue, SuggestsMethods):
 
         It replaces an earlier window, so one aggregation can be the template for several.
         """
-        length = checked_duration(f"{self.kind}().over({window!r})", "", window)
+        length = validate_duration(f"{self.kind}().over({window!r})", "", window)
         if type(length) is int and is_round_in_another_unit(length):
             length = BareNumber(length)
         return replace(self, window=plain(length))
@@ -92,11 +92,13 @@ class Aggregation(ByValue, SuggestsMethods):
         grouped = replace(self, group=column)
         return grouped.by(*more) if more else grouped
 
-    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_BY_NAME)
-    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_BY_NAME)
-    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_BY_NAME)
-    __abs__ = __pow__ = __round__ = refused(*_BY_NAME)
-    __rfloordiv__ = __rmod__ = __rpow__ = __rand__ = __ror__ = refused(*_BY_NAME)
+    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = raising_method(*_OPERATOR_ERROR)
+    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = raising_method(*_OPERATOR_ERROR)
+    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = raising_method(
+        *_OPERATOR_ERROR
+    )
+    __abs__ = __pow__ = __round__ = raising_method(*_OPERATOR_ERROR)
+    __rfloordiv__ = __rmod__ = __rpow__ = __rand__ = __ror__ = raising_method(*_OPERATOR_ERROR)
 
     def __bool__(self) -> bool:
         # Raising would break `if aggregation:`, which is a valid test for None.
@@ -118,7 +120,7 @@ class Aggregation(ByValue, SuggestsMethods):
         return tuple(dict.fromkeys(names + ([] if self.group is None else [self.group])))
 
 
-def _of(kind: str, value: Any, **options: Any) -> Aggregation:
+def _aggregate(kind: str, value: Any, **options: Any) -> Aggregation:
     if isinstance(value, str):
         raise DefinitionError(
             f"{kind}({value!r}) aggregates a string, not a column", f"Write {kind}(col({value!r}))."
@@ -130,7 +132,7 @@ def _of(kind: str, value: Any, **options: Any) -> Aggregation:
     return Aggregation(kind, wrap(value), **options)
 
 
-def _positive(kind: str, k: int) -> int:
+def _validate_k(kind: str, k: int) -> int:
     if type(k) is not int or k < 1:
         raise DefinitionError(f"{kind}(k={k!r}) needs a positive integer", "Use k >= 1.")
     return k
@@ -144,67 +146,67 @@ def count(value: Any = None) -> Aggregation:
     Args:
         value: The expression to count. Omit it to count all events.
     """
-    return Aggregation("count") if value is None else _of("count", value)
+    return Aggregation("count") if value is None else _aggregate("count", value)
 
 
 def sum(value: Any) -> Aggregation:
     """The sum of the non-null values; null if there are none."""
-    return _of("sum", value)
+    return _aggregate("sum", value)
 
 
 def mean(value: Any) -> Aggregation:
     """The mean of the non-null values (true counts 1, false 0); null if there are none."""
-    return _of("mean", value)
+    return _aggregate("mean", value)
 
 
 def min(value: Any) -> Aggregation:
     """The smallest non-null value."""
-    return _of("min", value)
+    return _aggregate("min", value)
 
 
 def max(value: Any) -> Aggregation:
     """The largest non-null value."""
-    return _of("max", value)
+    return _aggregate("max", value)
 
 
 def variance(value: Any) -> Aggregation:
     """The sample variance (n - 1); null for fewer than two values."""
-    return _of("variance", value)
+    return _aggregate("variance", value)
 
 
 def stddev(value: Any) -> Aggregation:
     """The sample standard deviation (n - 1); null for fewer than two values."""
-    return _of("stddev", value)
+    return _aggregate("stddev", value)
 
 
 def first(value: Any, k: int | None = None) -> Aggregation:
     """The first non-null value, or a list of the first ``k``, oldest first."""
-    return _of("first", value, k=k if k is None else _positive("first", k))
+    return _aggregate("first", value, k=k if k is None else _validate_k("first", k))
 
 
 def last(value: Any, k: int | None = None) -> Aggregation:
     """The last non-null value, or a list of the last ``k``, newest first."""
-    return _of("last", value, k=k if k is None else _positive("last", k))
+    return _aggregate("last", value, k=k if k is None else _validate_k("last", k))
 
 
 def distinct(value: Any) -> Aggregation:
     """The exact number of distinct non-null values; above 10,000 the state is ``error``."""
-    return _of("distinct", value)
+    return _aggregate("distinct", value)
 
 
 def top_k(value: Any, k: int) -> Aggregation:
     """The ``k`` largest non-null values, largest first, duplicates kept."""
-    return _of("top_k", value, k=_positive("top_k", k))
+    return _aggregate("top_k", value, k=_validate_k("top_k", k))
 
 
 def histogram(value: Any) -> Aggregation:
     """A map from value to count; above 1,000 values the state is ``error``."""
-    return _of("histogram", value)
+    return _aggregate("histogram", value)
 
 
 def approx_distinct(value: Any) -> Aggregation:
     """The number of distinct non-null values, with a standard error of 1.6%."""
-    return _of("approx_distinct", value)
+    return _aggregate("approx_distinct", value)
 
 
 def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
@@ -220,7 +222,7 @@ def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
             f"approx_quantiles(…, {quantiles!r}) needs a list of numbers from 0 to 1",
             "Write, for example, [0.5, 0.9].",
         )
-    return _of("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
+    return _aggregate("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
 
 
 def check_parts(aggregation: Aggregation) -> None:
@@ -249,7 +251,7 @@ def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
         raise DefinitionError("where() needs a condition", "Write, for example, col('x') > 0.")
     if aggregation.group is not None:
         _check_group(aggregation.group, schema)
-    return _checked_value(aggregation, schema)
+    return _infer_value_dtype(aggregation, schema)
 
 
 def _check_group(column: str, schema: Mapping[str, DType]) -> None:
@@ -264,7 +266,7 @@ def _check_group(column: str, schema: Mapping[str, DType]) -> None:
         )
 
 
-def _checked_value(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
+def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     if aggregation.of is None:
         return "int"
     dtype = infer(aggregation.of, schema)
@@ -280,7 +282,7 @@ def _checked_value(aggregation: Aggregation, schema: Mapping[str, DType]) -> DTy
 
 def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
     kind = aggregation.kind
-    if not is_list(dtype) or kind not in OF_LISTS:
+    if not is_list(dtype) or kind not in LIST_AGGREGATIONS:
         raise DefinitionError(
             f"{kind} does not accept the type {dtype}",
             "Aggregate scalar values. Lists of scalars support only first, last and count.",
@@ -294,11 +296,11 @@ def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
 
 def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     """The type of the result: a map if the aggregation is grouped."""
-    single = _single_dtype(aggregation, value_dtype(aggregation, schema))
+    single = _ungrouped_dtype(aggregation, value_dtype(aggregation, schema))
     return f"map<str,{single}>" if aggregation.group else single
 
 
-def _single_dtype(aggregation: Aggregation, value: DType) -> DType:
+def _ungrouped_dtype(aggregation: Aggregation, value: DType) -> DType:
     kind = aggregation.kind
     if kind in COUNTS:
         return "int"
@@ -334,7 +336,7 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
 
 def check_infallible(aggregation: Aggregation, schema: Mapping[str, DType]) -> None:
     """Raises DefinitionError for an expression that can fail: a failure cannot be reversed."""
-    if any(can_fail(typed(part, schema)) for part in aggregation.expressions()):
+    if any(can_fail(annotate_types(part, schema)) for part in aggregation.expressions()):
         raise DefinitionError(
             "this expression can fail, which a source with before_image= could not reverse",
             "Compute with floats, or in a derived feature.",

@@ -28,7 +28,7 @@ from tondo.features.language.expressions import (
     uses_query_time,
 )
 from tondo.features.language.scalar_functions import TIME_PARTS
-from tondo.features.language.types import Typed, typed
+from tondo.features.language.types import TypedExpr, annotate_types
 from tondo.features.language.zones import local_times
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
@@ -76,12 +76,12 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
     Query times are ``timestamp[us, UTC]``, and all arrays must have the same length. Compiling can
     raise DefinitionError. The compiled function returns a Column and never raises.
     """
-    tree = typed(expr, schema)
+    tree = annotate_types(expr, schema)
     if isinstance(tree.node, (Col, Ref)):
-        (name,) = _reads(tree)
+        (name,) = _input_names(tree)
         return lambda columns, q: Column(as_dtype(columns[name], tree.dtype), None)
     step = _compile(tree)
-    reads = {name: schema[name] for name in _reads(tree)}
+    reads = {name: schema[name] for name in _input_names(tree)}
     needs_query_time = uses_query_time(expr)
 
     def run(columns: Mapping[str, pa.Array], q: pa.Array) -> Column:
@@ -94,12 +94,12 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
     return run
 
 
-def _reads(tree: Typed) -> set[str]:
+def _input_names(tree: TypedExpr) -> set[str]:
     if isinstance(tree.node, Col):
         return {tree.node.name}
     if isinstance(tree.node, Ref):
         return {f"@{tree.node.name}"}
-    return {name for arg in tree.args for name in _reads(arg)}
+    return {name for arg in tree.args for name in _input_names(arg)}
 
 
 def from_array(array: pa.Array | pa.ChunkedArray, dtype: DType) -> Cells:
@@ -140,7 +140,7 @@ def _to_column(cells: Cells, dtype: DType) -> Column:
     return Column(values, cells.errors if cells.errors.any() else None)
 
 
-def _compile(tree: Typed) -> _Step:
+def _compile(tree: TypedExpr) -> _Step:
     node = tree.node
     if isinstance(node, (Col, Ref)):
         return _read(node.name if isinstance(node, Col) else f"@{node.name}")
@@ -168,25 +168,25 @@ def _constant(value: Any, dtype: DType) -> _Step:
     return step
 
 
-def _strict(tree: Typed) -> Callable[..., Cells]:
+def _strict(tree: TypedExpr) -> Callable[..., Cells]:
     node = tree.node
     assert isinstance(node, Call)
     vector = _vector_of(node, tree)
-    return _vectorised(vector) if vector else _mapped(function_of(node, tree), tree.dtype)
+    return _vectorize(vector) if vector else _map_rows(function_of(node, tree), tree.dtype)
 
 
-def _merged(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
+def _merge_masks(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
     nulls, errors = args[0].nulls, args[0].errors
     for arg in args[1:]:
         nulls, errors = nulls | arg.nulls, errors | arg.errors
     return nulls, errors
 
 
-def _vectorised(
+def _vectorize(
     vector: Callable[..., tuple[Array, Mask | None, Mask | None]],
 ) -> Callable[..., Cells]:
     def apply(*args: Cells) -> Cells:
-        nulls, errors = _merged(args)
+        nulls, errors = _merge_masks(args)
         values, more_nulls, more_errors = vector(*(arg.values for arg in args))
         if more_errors is not None:
             errors = errors | (more_errors & ~nulls)
@@ -195,11 +195,11 @@ def _vectorised(
     return apply
 
 
-def _mapped(function: Callable[..., Any], dtype: DType) -> Callable[..., Cells]:
+def _map_rows(function: Callable[..., Any], dtype: DType) -> Callable[..., Cells]:
     """Wraps a scalar function so that it is applied row by row."""
 
     def apply(*args: Cells) -> Cells:
-        nulls, errors = (mask.copy() for mask in _merged(args))
+        nulls, errors = (mask.copy() for mask in _merge_masks(args))
         values = np.zeros(len(nulls), dtype=NUMPY.get(dtype, object))
         columns = [arg.values.tolist() for arg in args]
         for i in np.flatnonzero(~(nulls | errors)):
@@ -259,7 +259,7 @@ _SPECIAL: dict[str, Callable[..., Cells]] = {
 _Vector = Callable[..., tuple[Array, Mask | None, Mask | None]]
 
 
-def _vector_of(node: Call, tree: Typed) -> _Vector | None:
+def _vector_of(node: Call, tree: TypedExpr) -> _Vector | None:
     source = tree.args[0].dtype
     if node.op == "cast":
         return _CASTS.get((source, tree.dtype))
@@ -275,11 +275,11 @@ def _plain(ufunc: Callable[..., Any]) -> _Vector:
     return lambda *args: (ufunc(*args), None, None)
 
 
-def _null_by_zero(ufunc: Callable[..., Any]) -> _Vector:
+def _null_on_zero_divisor(ufunc: Callable[..., Any]) -> _Vector:
     return lambda a, b: (ufunc(a, b), b == 0, None)
 
 
-def _unless_least(ufunc: Callable[..., Any]) -> _Vector:
+def _fail_on_int_min(ufunc: Callable[..., Any]) -> _Vector:
     """Wraps a ufunc to flag the minimum int64, which has no positive counterpart, as an error."""
     return lambda a: (ufunc(a), None, a == np.iinfo(np.int64).min)
 
@@ -334,22 +334,22 @@ def _is_in(value: Array, *constants: Array) -> tuple[Array, None, None]:
 
 
 _INT: dict[str, _Vector] = {
-    "abs": _unless_least(np.abs),
+    "abs": _fail_on_int_min(np.abs),
     "add": _int_add,
     "floordiv": _int_floordiv,
     "mod": _int_mod,
     "mul": _int_mul,
-    "neg": _unless_least(np.negative),
+    "neg": _fail_on_int_min(np.negative),
     "sub": _int_sub,
 }
 _FLOAT: dict[str, _Vector] = {
     "abs": _plain(np.abs),
     "add": _plain(np.add),
     "ceil": _plain(np.ceil),
-    "div": _null_by_zero(np.true_divide),
+    "div": _null_on_zero_divisor(np.true_divide),
     "floor": _plain(np.floor),
-    "floordiv": _null_by_zero(np.floor_divide),
-    "mod": _null_by_zero(np.mod),
+    "floordiv": _null_on_zero_divisor(np.floor_divide),
+    "mod": _null_on_zero_divisor(np.mod),
     "mul": _plain(np.multiply),
     "neg": _plain(np.negative),
     "sqrt": _sqrt,

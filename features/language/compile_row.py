@@ -13,7 +13,7 @@ from typing import Any
 from tondo.features.language import scalar_functions as scalar
 from tondo.features.language.expressions import Call, Col, Expr, Lit, QueryTime, Ref
 from tondo.features.language.scalar_functions import cosine, dot
-from tondo.features.language.types import Typed, typed
+from tondo.features.language.types import TypedExpr, annotate_types
 from tondo.features.language.zones import local_time
 from tondo.features.values.dtypes import DType
 
@@ -26,10 +26,10 @@ def compile_row(expr: Expr, schema: Mapping[str, DType]) -> RowFunction:
     The row holds columns as ``x`` and features as ``@x``. Compiling can raise DefinitionError, and
     the compiled function can raise ValueStateError.
     """
-    return _compile(typed(expr, schema))
+    return _compile(annotate_types(expr, schema))
 
 
-def _compile(value: Typed) -> RowFunction:
+def _compile(value: TypedExpr) -> RowFunction:
     node = value.node
     if isinstance(node, (Col, Ref)):
         name = node.name if isinstance(node, Col) else f"@{node.name}"
@@ -123,7 +123,7 @@ _SPECIAL: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
 }
 
 
-def function_of(node: Call, value: Typed) -> Callable[..., Any]:
+def function_of(node: Call, value: TypedExpr) -> Callable[..., Any]:
     """The function of non-null Python values that implements an operation."""
     source = value.args[0].dtype
     if node.op == "cast":
@@ -134,17 +134,17 @@ def function_of(node: Call, value: Typed) -> Callable[..., Any]:
     return (lambda value: function(value, *node.params)) if node.params else function
 
 
-def _checked(function: Callable[..., int]) -> Callable[..., int]:
-    return lambda *args: scalar.checked_int(function(*args))
+def _with_overflow_check(function: Callable[..., int]) -> Callable[..., int]:
+    return lambda *args: scalar.check_int64(function(*args))
 
 
 _INT: dict[str, Callable[..., Any]] = {
-    "abs": _checked(abs),
-    "add": _checked(operator.add),
-    "floordiv": lambda a, b: scalar.checked_int(a // b) if b else None,
-    "mul": _checked(operator.mul),
-    "neg": _checked(operator.neg),
-    "sub": _checked(operator.sub),
+    "abs": _with_overflow_check(abs),
+    "add": _with_overflow_check(operator.add),
+    "floordiv": lambda a, b: scalar.check_int64(a // b) if b else None,
+    "mul": _with_overflow_check(operator.mul),
+    "neg": _with_overflow_check(operator.neg),
+    "sub": _with_overflow_check(operator.sub),
 }
 _ANY: dict[str, Callable[..., Any]] = {
     **scalar.TIME_PARTS,

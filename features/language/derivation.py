@@ -11,20 +11,21 @@ from tondo.features.language.types import infer
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
-DEEPEST, LARGEST = 100, 10_000
+MAX_EXPR_DEPTH, MAX_EXPR_NODES = 100, 10_000
 
 
 def check_size(context: str, expr: Expr) -> None:
     """Raises DefinitionError for an expression that is too deep or large for recursive code."""
     nodes, level = 0, [expr]
-    for _ in range(DEEPEST):
+    for _ in range(MAX_EXPR_DEPTH):
         level = [arg for node in level if isinstance(node, Call) for arg in node.args]
         nodes += len(level)
-        if nodes > LARGEST:
+        if nodes > MAX_EXPR_NODES:
             break
     if level:
         raise DefinitionError(
-            f"{context} is more than {DEEPEST} operations deep, or has more than {LARGEST}",
+            f"{context} is more than {MAX_EXPR_DEPTH} operations deep, or has more than "
+            f"{MAX_EXPR_NODES}",
             "Move parts of it to separate features, and use them with ref('…').",
         )
 
@@ -72,7 +73,7 @@ def _visit(
     order[name] = None
 
 
-def needed_for(
+def with_dependencies(
     features: Collection[str], derived: Mapping[str, Expr], order: tuple[str, ...]
 ) -> set[str]:
     """Returns these features and their transitive dependencies."""
@@ -83,7 +84,7 @@ def needed_for(
     return needed
 
 
-def changing_with_time(derived: Sequence[tuple[str, Expr]]) -> set[str]:
+def time_dependent_features(derived: Sequence[tuple[str, Expr]]) -> set[str]:
     """The derived features whose value changes with the query time."""
     changing: set[str] = set()
     for name, expr in derived:
@@ -101,13 +102,13 @@ def infer_in_order(
     """The types of derived features over ``schema``. Raises DefinitionError naming the feature."""
     dtypes = dict(schema)
     for name in order:
-        with located(f"{view}:{name}"):
+        with error_context(f"{view}:{name}"):
             dtypes[f"@{name}"] = infer(derived[name], dtypes)
     return {name: dtypes[f"@{name}"] for name in order}
 
 
 @contextmanager
-def located(context: str) -> Iterator[None]:
+def error_context(context: str) -> Iterator[None]:
     """Prefixes any DefinitionError raised in the block with a location, such as a feature name."""
     try:
         yield
@@ -115,11 +116,11 @@ def located(context: str) -> Iterator[None]:
         raise DefinitionError(f"{context}: {error.what}", error.hint) from None
 
 
-def renamed_refs(expr: Expr, names: Mapping[str, str]) -> Expr:
+def rename_refs(expr: Expr, names: Mapping[str, str]) -> Expr:
     """The expression with references renamed."""
     if isinstance(expr, Ref):
         return Ref(names.get(expr.name, expr.name))
     if isinstance(expr, Call):
-        args = tuple(renamed_refs(arg, names) for arg in expr.args)
+        args = tuple(rename_refs(arg, names) for arg in expr.args)
         return Call(expr.op, args, expr.params)
     return expr

@@ -26,7 +26,7 @@ from tondo.features.values.dtypes import DType, dtype_of
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_LEFT_OUT: Any = object()
+_MISSING: Any = object()
 
 
 SYMBOLS = {
@@ -64,7 +64,7 @@ _METHOD_HINTS = {
 _INCOMPLETE = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
 
 
-def refused(what: str, hint: str) -> Callable[..., NoReturn]:
+def raising_method(what: str, hint: str) -> Callable[..., NoReturn]:
     """Returns an operator method that always raises DefinitionError with this message and hint."""
 
     def fail(*_: Any) -> NoReturn:
@@ -74,14 +74,14 @@ def refused(what: str, hint: str) -> Callable[..., NoReturn]:
 
 
 def _unsupported(operator: str, hint: str) -> Callable[..., NoReturn]:
-    return refused(f"expressions do not support {operator}", hint)
+    return raising_method(f"expressions do not support {operator}", hint)
 
 
 def _operator(op: str) -> Callable[[Expr, Any], Expr]:
     return lambda self, other: _call(op, self, other)
 
 
-def _reflected(op: str) -> Callable[[Expr, Any], Expr]:
+def _reflected_operator(op: str) -> Callable[[Expr, Any], Expr]:
     """The method for an operator with an expression only on its right, as in ``1 - col('x')``."""
     return lambda self, other: _call(op, other, self)
 
@@ -95,14 +95,14 @@ class Expr(SuggestsMethods):
     def _hints(self) -> Mapping[str, str]:
         return _METHOD_HINTS
 
-    __add__, __radd__ = _operator("add"), _reflected("add")
-    __sub__, __rsub__ = _operator("sub"), _reflected("sub")
-    __mul__, __rmul__ = _operator("mul"), _reflected("mul")
-    __truediv__, __rtruediv__ = _operator("div"), _reflected("div")
-    __floordiv__, __rfloordiv__ = _operator("floordiv"), _reflected("floordiv")
-    __mod__, __rmod__ = _operator("mod"), _reflected("mod")
-    __and__, __rand__ = _operator("and"), _reflected("and")
-    __or__, __ror__ = _operator("or"), _reflected("or")
+    __add__, __radd__ = _operator("add"), _reflected_operator("add")
+    __sub__, __rsub__ = _operator("sub"), _reflected_operator("sub")
+    __mul__, __rmul__ = _operator("mul"), _reflected_operator("mul")
+    __truediv__, __rtruediv__ = _operator("div"), _reflected_operator("div")
+    __floordiv__, __rfloordiv__ = _operator("floordiv"), _reflected_operator("floordiv")
+    __mod__, __rmod__ = _operator("mod"), _reflected_operator("mod")
+    __and__, __rand__ = _operator("and"), _reflected_operator("and")
+    __or__, __ror__ = _operator("or"), _reflected_operator("or")
     __lt__, __le__ = _operator("lt"), _operator("le")
     __gt__, __ge__ = _operator("gt"), _operator("ge")
 
@@ -142,7 +142,7 @@ class Expr(SuggestsMethods):
     def __hash__(self) -> int:
         return object.__hash__(self)
 
-    __bool__ = refused(
+    __bool__ = raising_method(
         "an expression has no truth value",
         "Use & | ~ instead of and, or, not, and is_in([…]) instead of in; put comparisons in "
         "parentheses.",
@@ -245,15 +245,15 @@ class Expr(SuggestsMethods):
 
     def contains(self, text: str) -> Expr:
         """True where the value contains ``text``."""
-        return Call("contains", (self,), (_text(text),))
+        return Call("contains", (self,), (_validate_string(text),))
 
     def starts_with(self, text: str) -> Expr:
         """True where the value starts with ``text``."""
-        return Call("starts_with", (self,), (_text(text),))
+        return Call("starts_with", (self,), (_validate_string(text),))
 
     def ends_with(self, text: str) -> Expr:
         """True where the value ends with ``text``."""
-        return Call("ends_with", (self,), (_text(text),))
+        return Call("ends_with", (self,), (_validate_string(text),))
 
     def strip(self) -> Expr:
         """The string without leading and trailing whitespace."""
@@ -261,7 +261,7 @@ class Expr(SuggestsMethods):
 
     def substring(self, start: int, count: int) -> Expr:
         """The substring of ``count`` code points from the zero-based index ``start``."""
-        bounds = _whole("substring", start, 0), _whole("substring", count, 0)
+        bounds = _validate_int("substring", start, 0), _validate_int("substring", count, 0)
         return Call("substring", (self,), bounds)
 
     def in_zone(self, zone: str | ZoneInfo | Expr) -> Expr:
@@ -305,7 +305,7 @@ class Expr(SuggestsMethods):
 
     def hash_bucket(self, buckets: int) -> Expr:
         """A stable bucket number below ``buckets``: CRC-32 of a string, or of an int's digits."""
-        return Call("hash_bucket", (self,), (_whole("hash_bucket", buckets, 1),))
+        return Call("hash_bucket", (self,), (_validate_int("hash_bucket", buckets, 1),))
 
     def names(self) -> tuple[str, ...]:
         """The distinct names the expression reads: ``x`` for a column, ``@x`` for a feature."""
@@ -369,15 +369,15 @@ class Call(Expr):
 
 def col(name: str) -> Expr:
     """Refers to a source column or a request field by name, as in ``col("amount")``."""
-    return Col(_named("col", name))
+    return Col(_validate_name("col", name))
 
 
 def ref(name: str) -> Expr:
     """Refers to a ``feature`` of the same view or, in a request view, to ``view:feature``."""
-    return Ref(_named("ref", name))
+    return Ref(_validate_name("ref", name))
 
 
-def _named(kind: str, name: Any) -> str:
+def _validate_name(kind: str, name: Any) -> str:
     if isinstance(name, str) and name:
         return name
     raise DefinitionError(f"{kind}({name!r}) needs a name", f"Write {kind}('some_name').")
@@ -405,19 +405,19 @@ def lit(value: Any) -> Lit:
     if isinstance(value, datetime) and value.tzinfo is not None:
         return Lit(micros(value), "time")
     if isinstance(value, str):
-        return Lit(_text(value), "str")
-    if isinstance(value, (bool, float)) or (isinstance(value, int) and fits(value)):
+        return Lit(_validate_string(value), "str")
+    if isinstance(value, (bool, float)) or (isinstance(value, int) and fits_int64(value)):
         constant = Lit(value, dtype_of(type(value)))
         object.__setattr__(constant, "is_new", True)
         return constant
-    refuse_incomplete(value)
+    reject_incomplete_when(value)
     raise DefinitionError(
         f"{value!r} cannot be a constant of the feature language",
         "Use a bool, int (64 bits), float, str, datetime (with a time zone), duration or None.",
     )
 
 
-def fits(value: int) -> bool:
+def fits_int64(value: int) -> bool:
     """Whether the number fits into 64 bits."""
     return -(2**63) <= value < 2**63
 
@@ -434,14 +434,14 @@ def is_unicode(text: str) -> bool:
     return not any("\ud800" <= char <= "\udfff" for char in text)
 
 
-def _text(value: Any) -> str:
+def _validate_string(value: Any) -> str:
     if isinstance(value, str) and is_unicode(value):
         return str.__str__(value)  # str() of an enum member may return its name
     raise DefinitionError(f"{value!r} is not valid text", "Use a str without lone surrogates.")
 
 
-def _whole(operation: str, value: Any, minimum: int) -> int:
-    if type(value) is int and value >= minimum and fits(value):
+def _validate_int(operation: str, value: Any, minimum: int) -> int:
+    if type(value) is int and value >= minimum and fits_int64(value):
         return value
     raise DefinitionError(f"{operation}() does not accept {value!r}", f"Use an int >= {minimum}.")
 
@@ -481,7 +481,7 @@ def cosine(a: Any, b: Any) -> Expr:
     return _call("cosine", a, b)
 
 
-class _Builder(SuggestsMethods):
+class _WhenBuilder(SuggestsMethods):
     """A ``when`` that cannot be used until it has its ``otherwise``."""
 
     __slots__ = ()
@@ -490,20 +490,20 @@ class _Builder(SuggestsMethods):
     def _hints(self) -> Mapping[str, str]:
         return dict.fromkeys((*dir(Expr), "when", "then", "otherwise"), _INCOMPLETE[1])
 
-    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_INCOMPLETE)
-    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_INCOMPLETE)
-    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_INCOMPLETE)
-    __rfloordiv__ = __rmod__ = __rand__ = __ror__ = __abs__ = refused(*_INCOMPLETE)
+    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = raising_method(*_INCOMPLETE)
+    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = raising_method(*_INCOMPLETE)
+    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = raising_method(*_INCOMPLETE)
+    __rfloordiv__ = __rmod__ = __rand__ = __ror__ = __abs__ = raising_method(*_INCOMPLETE)
 
 
-def refuse_incomplete(value: Any) -> None:
+def reject_incomplete_when(value: Any) -> None:
     """Raises DefinitionError for a ``when`` without its ``otherwise``."""
-    if isinstance(value, _Builder):
+    if isinstance(value, _WhenBuilder):
         raise DefinitionError(*_INCOMPLETE)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class When(_Builder):
+class When(_WhenBuilder):
     """The result of ``when(…)``, which must be followed by ``then()``."""
 
     condition: Expr
@@ -515,7 +515,7 @@ class When(_Builder):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Then(_Builder):
+class Then(_WhenBuilder):
     """The result of ``when(…).then(…)``, to be followed by ``when()`` or ``otherwise()``."""
 
     condition: Expr
@@ -536,7 +536,7 @@ class Then(_Builder):
 def when(condition: Expr) -> When: ...
 @overload
 def when(condition: Expr, then: Any, otherwise: Any) -> Expr: ...
-def when(condition: Expr, then: Any = _LEFT_OUT, otherwise: Any = _LEFT_OUT) -> When | Expr:
+def when(condition: Expr, then: Any = _MISSING, otherwise: Any = _MISSING) -> When | Expr:
     """Builds a conditional expression: ``when(c).then(x).otherwise(y)`` or ``when(c, x, y)``.
 
     Args:
@@ -545,9 +545,9 @@ def when(condition: Expr, then: Any = _LEFT_OUT, otherwise: Any = _LEFT_OUT) -> 
         otherwise: The value if the condition is false or null.
     """
     incomplete = When(wrap(condition))
-    if then is _LEFT_OUT and otherwise is _LEFT_OUT:
+    if then is _MISSING and otherwise is _MISSING:
         return incomplete
-    if then is _LEFT_OUT or otherwise is _LEFT_OUT:
+    if then is _MISSING or otherwise is _MISSING:
         raise DefinitionError(
             "when() has only one of its two values", "Write when(condition, value, other value)."
         )

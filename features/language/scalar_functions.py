@@ -42,7 +42,7 @@ def cosine(a: Numbers, b: Numbers) -> float | None:
     pair = _pair(a, b)
     if pair is None:
         return None
-    x, y = map(_scaled, pair)
+    x, y = map(_rescale, pair)
     lengths = _dot(x, x) * _dot(y, y)
     return clip(_dot(x, y) / math.sqrt(lengths), -1.0, 1.0) if lengths else None
 
@@ -64,13 +64,13 @@ def _dot(x: Floats, y: Floats) -> float:
         return float(np.add.reduce(x * y))
 
 
-def _scaled(values: Floats) -> Floats:
+def _rescale(values: Floats) -> Floats:
     """Scales the values by a power of two, so that their squares neither overflow nor underflow."""
     largest = float(np.abs(values).max(initial=0.0))
     return np.ldexp(values, -math.frexp(largest)[1])
 
 
-def checked_int(value: int) -> int:
+def check_int64(value: int) -> int:
     """Returns the number if it fits into 64 bits; else raises ValueStateError."""
     if INT_MIN <= value <= INT_MAX:
         return value
@@ -89,7 +89,7 @@ def ceil(value: float) -> float:
 
 def seconds_between(a: int, b: int) -> float:
     """The difference of two times in µs, as seconds."""
-    return checked_int(a - b) / 1e6
+    return check_int64(a - b) / 1e6
 
 
 def log(value: float) -> float | None:
@@ -167,7 +167,7 @@ def _parse_bool(value: str) -> bool:
 def _parse_int(value: str) -> int:
     if not _INTEGER.fullmatch(value):
         raise ValueStateError(f"{value!r} is not a whole number")
-    return checked_int(int(value))
+    return check_int64(int(value))
 
 
 def _parse_float(value: str) -> float:
@@ -186,19 +186,19 @@ def _parse_time(value: str) -> int:
     return (moment - _EPOCH) // timedelta(microseconds=1)
 
 
-def _whole(value: float) -> int:
+def _float_to_int(value: float) -> int:
     if not math.isfinite(value) or value != math.floor(value):
         raise ValueStateError(f"{value!r} is not a whole number")
-    return checked_int(int(value))
+    return check_int64(int(value))
 
 
-def _truth(value: int) -> bool:
+def _int_to_bool(value: int) -> bool:
     if value in (0, 1):
         return value == 1
     raise ValueStateError(f"{value} is neither 0 nor 1")
 
 
-def _show_time(value: int) -> str:
+def _format_time(value: int) -> str:
     try:
         return (_EPOCH + timedelta(microseconds=value)).isoformat().replace("+00:00", "Z")
     except OverflowError:
@@ -209,9 +209,9 @@ CASTS: dict[tuple[DType, DType], Callable[[Any], Any]] = {
     ("bool", "float"): float,
     ("bool", "int"): int,
     ("bool", "str"): lambda value: "true" if value else "false",
-    ("float", "int"): _whole,
+    ("float", "int"): _float_to_int,
     ("float", "str"): repr,
-    ("int", "bool"): _truth,
+    ("int", "bool"): _int_to_bool,
     ("int", "float"): float,
     ("int", "str"): str,
     ("int", "time"): int,
@@ -220,5 +220,5 @@ CASTS: dict[tuple[DType, DType], Callable[[Any], Any]] = {
     ("str", "int"): _parse_int,
     ("str", "time"): _parse_time,
     ("time", "int"): int,
-    ("time", "str"): _show_time,
+    ("time", "str"): _format_time,
 }

@@ -16,15 +16,15 @@ NUMBERS = ("int", "float")
 
 
 @dataclass(frozen=True, slots=True)
-class Typed:
+class TypedExpr:
     """A node whose arguments have been converted to the types that its operation needs."""
 
     node: Expr
     dtype: DType
-    args: tuple[Typed, ...] = ()
+    args: tuple[TypedExpr, ...] = ()
 
 
-Rule = Callable[[Call, tuple[Typed, ...]], Typed]
+Rule = Callable[[Call, tuple[TypedExpr, ...]], TypedExpr]
 
 
 def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
@@ -33,8 +33,8 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
     Raises DefinitionError for unknown names, for operations that a type does not support, and for
     an expression that is always null.
     """
-    _refuse_local_time(expr)
-    dtype = typed(expr, schema).dtype
+    _reject_local_time(expr)
+    dtype = annotate_types(expr, schema).dtype
     if dtype == NULL:
         raise DefinitionError(
             "the expression is always null", "Give it a type: lit(None).cast(float)."
@@ -42,22 +42,22 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
     return dtype
 
 
-def typed(expr: Expr, schema: Mapping[str, DType]) -> Typed:
+def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
     """Annotates every node with its type, and inserts casts where operand types differ."""
     if isinstance(expr, (Col, Ref)):
-        return Typed(expr, _lookup(expr, schema))
+        return TypedExpr(expr, _lookup(expr, schema))
     if isinstance(expr, Lit):
-        return Typed(expr, expr.dtype or NULL)
+        return TypedExpr(expr, expr.dtype or NULL)
     if isinstance(expr, QueryTime):
-        return Typed(expr, "time")
+        return TypedExpr(expr, "time")
     assert isinstance(expr, Call)
     if expr.op not in TIME_PARTS:
         for arg in expr.args:
-            _refuse_local_time(arg)
-    return _RULES[expr.op](expr, tuple(typed(arg, schema) for arg in expr.args))
+            _reject_local_time(arg)
+    return _RULES[expr.op](expr, tuple(annotate_types(arg, schema) for arg in expr.args))
 
 
-def _refuse_local_time(expr: Expr) -> None:
+def _reject_local_time(expr: Expr) -> None:
     """Rejects ``in_zone()`` without a calendar part; other operations would treat it as UTC."""
     if isinstance(expr, Call) and expr.op == "in_zone":
         raise DefinitionError(
@@ -67,11 +67,11 @@ def _refuse_local_time(expr: Expr) -> None:
         )
 
 
-def _in_zone(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _in_zone(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtypes = tuple(arg.dtype for arg in args)
     if dtypes != ("time", "str"):
-        raise _refuse(expr.op, dtypes, "a time, and the name of a time zone as a str")
-    return Typed(expr, "time", args)
+        raise _type_error(expr.op, dtypes, "a time, and the name of a time zone as a str")
+    return TypedExpr(expr, "time", args)
 
 
 def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
@@ -85,16 +85,16 @@ def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
     )
 
 
-def convert(value: Typed, to: DType) -> Typed:
+def convert(value: TypedExpr, to: DType) -> TypedExpr:
     """Wraps a value in a cast node, unless it already has the target type."""
     if value.dtype == to:
         return value
     if value.dtype == NULL:
-        return Typed(Lit(None, to), to)
-    return Typed(Call("cast", (value.node,), (to,)), to, (value,))
+        return TypedExpr(Lit(None, to), to)
+    return TypedExpr(Call("cast", (value.node,), (to,)), to, (value,))
 
 
-def unify(op: str, args: tuple[Typed, ...]) -> tuple[DType, tuple[Typed, ...]]:
+def unify(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr, ...]]:
     """The common type of the arguments, and the arguments converted to it."""
     kinds = {arg.dtype for arg in args} - {NULL}
     if len(kinds) == 1:
@@ -102,14 +102,14 @@ def unify(op: str, args: tuple[Typed, ...]) -> tuple[DType, tuple[Typed, ...]]:
     elif kinds and kinds <= set(NUMBERS):
         dtype = "float"
     elif not kinds:
-        raise DefinitionError(f"all arguments of {_shown(op)} are null", "Cast one of them.")
+        raise DefinitionError(f"all arguments of {_symbol(op)} are null", "Cast one of them.")
     else:
-        message = f"{_shown(op)} mixes {' and '.join(sorted(kinds))}"
-        raise DefinitionError(message, _how_to_mix(kinds))
+        message = f"{_symbol(op)} mixes {' and '.join(sorted(kinds))}"
+        raise DefinitionError(message, _mixed_types_hint(kinds))
     return dtype, tuple(convert(arg, dtype) for arg in args)
 
 
-def _how_to_mix(kinds: set[DType]) -> str:
+def _mixed_types_hint(kinds: set[DType]) -> str:
     if any("<" in kind for kind in kinds):
         return "Use lists of one type, or single values."
     if "time" in kinds and kinds & set(NUMBERS):
@@ -124,64 +124,66 @@ def _how_to_mix(kinds: set[DType]) -> str:
     return "Cast one side to the type of the other."
 
 
-def _shown(op: str) -> str:
+def _symbol(op: str) -> str:
     return SYMBOLS.get(op, op)
 
 
-def _refuse(op: str, dtypes: tuple[DType, ...], supported: str) -> DefinitionError:
-    return DefinitionError(f"{_shown(op)} does not accept {', '.join(dtypes)}", f"Use {supported}.")
+def _type_error(op: str, dtypes: tuple[DType, ...], supported: str) -> DefinitionError:
+    return DefinitionError(
+        f"{_symbol(op)} does not accept {', '.join(dtypes)}", f"Use {supported}."
+    )
 
 
-def _arithmetic(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     if expr.op == "sub" and {arg.dtype for arg in args} == {"time"}:
-        return Typed(expr, "float", args)
+        return TypedExpr(expr, "float", args)
     dtype, args = unify(expr.op, args)
     if expr.op == "add" and dtype == "str":
-        return Typed(expr, "str", args)
+        return TypedExpr(expr, "str", args)
     if dtype not in NUMBERS:
-        raise _refuse(
+        raise _type_error(
             expr.op,
             tuple(arg.dtype for arg in args),
             "numbers (+ also accepts strings, and - also accepts two times)",
         )
     if expr.op == "div":
-        return Typed(expr, "float", tuple(convert(arg, "float") for arg in args))
-    return Typed(expr, dtype, args)
+        return TypedExpr(expr, "float", tuple(convert(arg, "float") for arg in args))
+    return TypedExpr(expr, dtype, args)
 
 
-def _comparison(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
     if "<" in dtype:
-        raise _refuse(expr.op, (dtype,), "single values, not lists or maps")
-    return Typed(expr, "bool", args)
+        raise _type_error(expr.op, (dtype,), "single values, not lists or maps")
+    return TypedExpr(expr, "bool", args)
 
 
-def _clip(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
     if dtype not in ("int", "float", "time"):
-        raise _refuse(expr.op, (dtype,), "numbers or times")
+        raise _type_error(expr.op, (dtype,), "numbers or times")
     low, high = expr.args[1:]
     if not (isinstance(low, Lit) and isinstance(high, Lit)) or None in (low.value, high.value):
-        return Typed(expr, dtype, args)
+        return TypedExpr(expr, dtype, args)
     if low.value > high.value:  # type: ignore[operator]
         raise DefinitionError(
             f"clip({low.value!r}, {high.value!r}): the lower bound is above the upper one",
             "Swap them.",
         )
-    return Typed(expr, dtype, args)
+    return TypedExpr(expr, dtype, args)
 
 
-def _unified(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _common_type(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
-    return Typed(expr, dtype, args)
+    return TypedExpr(expr, dtype, args)
 
 
-def _choice(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _choice(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     condition, *branches = args
     if condition.dtype != "bool":
-        raise _refuse("when()", (condition.dtype,), "a bool condition")
+        raise _type_error("when()", (condition.dtype,), "a bool condition")
     dtype, unified = unify("then/otherwise", tuple(branches))
-    return Typed(expr, dtype, (condition, *unified))
+    return TypedExpr(expr, dtype, (condition, *unified))
 
 
 def _accepts(
@@ -198,32 +200,32 @@ def _accepts(
     ``converted`` is true, the arguments are cast to the result type.
     """
 
-    def rule(expr: Call, args: tuple[Typed, ...]) -> Typed:
+    def rule(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
         args = tuple(convert(arg, null_as) if arg.dtype == NULL else arg for arg in args)
         if any(arg.dtype not in accepted for arg in args):
-            raise _refuse(expr.op, tuple(arg.dtype for arg in args), description)
+            raise _type_error(expr.op, tuple(arg.dtype for arg in args), description)
         dtype = result or args[0].dtype
-        return Typed(expr, dtype, tuple(convert(a, dtype) for a in args) if converted else args)
+        return TypedExpr(expr, dtype, tuple(convert(a, dtype) for a in args) if converted else args)
 
     return rule
 
 
-def _length(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _length(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     if args[0].dtype != "str" and not args[0].dtype.startswith("list<"):
-        raise _refuse(expr.op, (args[0].dtype,), "a str or a list")
-    return Typed(expr, "int", args)
+        raise _type_error(expr.op, (args[0].dtype,), "a str or a list")
+    return TypedExpr(expr, "int", args)
 
 
-def _cast(expr: Call, args: tuple[Typed, ...]) -> Typed:
+def _cast(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     source, target = args[0].dtype, str(expr.params[0])
     if source != target and source != NULL and (source, target) not in CASTS:
-        raise DefinitionError(f"{source} cannot be cast to {target}", _how_to_cast(source, target))
+        raise DefinitionError(f"{source} cannot be cast to {target}", _cast_hint(source, target))
     if isinstance(args[0].node, Lit) and source not in (target, NULL):
         _try_constant(args[0].node, source, target)
     return convert(args[0], target)
 
 
-def _how_to_cast(source: DType, target: DType) -> str:
+def _cast_hint(source: DType, target: DType) -> str:
     if (source, target) == ("time", "float"):
         return "For seconds since 1970, write .cast(int) / 1e6. Or subtract two times."
     if (source, target) == ("float", "time"):
@@ -263,11 +265,11 @@ _RULES: dict[str, Rule] = {
     **dict.fromkeys(TIME_PARTS, _accepts(("time",), "a time", "int")),
     "cast": _cast,
     "clip": _clip,
-    "fill_null": _unified,
+    "fill_null": _common_type,
     "hash_bucket": _accepts(("str", "int"), "a str or an int", "int"),
     "if": _choice,
     "in_zone": _in_zone,
-    "is_null": lambda expr, args: Typed(expr, "bool", args),
+    "is_null": lambda expr, args: TypedExpr(expr, "bool", args),
     "length": _length,
 }
 
@@ -285,17 +287,17 @@ _FAIL_FOR_INTEGERS = frozenset({"add", "sub", "mul", "floordiv", "mod", "neg", "
 _SAFE_CASTS = frozenset({("int", "float"), ("bool", "int"), ("bool", "float"), ("time", "int")})
 
 
-def can_fail(value: Typed) -> bool:
+def can_fail(value: TypedExpr) -> bool:
     """Whether the expression can have the state ``error`` for some values of its columns."""
-    return _itself_can_fail(value) or any(can_fail(arg) for arg in value.args)
+    return _node_can_fail(value) or any(can_fail(arg) for arg in value.args)
 
 
-def failure_causes(value: Typed) -> Iterator[str]:
+def failure_causes(value: TypedExpr) -> Iterator[str]:
     """Yields a description of each way the expression can fail. Causes may repeat."""
     for arg in value.args:
         yield from failure_causes(arg)
     node = value.node
-    if not (isinstance(node, Call) and _itself_can_fail(value)):
+    if not (isinstance(node, Call) and _node_can_fail(value)):
         return
     if node.op == "cast":
         names = " or ".join(repr(name.removeprefix("@")) for name in node.names())
@@ -304,7 +306,7 @@ def failure_causes(value: Typed) -> Iterator[str]:
         yield "an unknown time zone" if node.op == "in_zone" else "an integer beyond 64 bits"
 
 
-def _itself_can_fail(value: Typed) -> bool:
+def _node_can_fail(value: TypedExpr) -> bool:
     node = value.node
     if not isinstance(node, Call) or node.op in _NEVER_FAIL:
         return False

@@ -10,11 +10,11 @@ import numpy as np
 
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
-from tondo.features.language.expressions import fits, is_unicode, micros
+from tondo.features.language.expressions import fits_int64, is_unicode, micros
 from tondo.features.values.dtypes import DType, element_of
 
 
-def checked_value(context: str, value: Any, dtype: DType) -> Any:
+def validate_value(context: str, value: Any, dtype: DType) -> Any:
     """Validates a value and converts it to row form: times to µs, and ints to floats if needed.
 
     Raises BadInput for a value of another type; other types are never cast.
@@ -26,19 +26,19 @@ def checked_value(context: str, value: Any, dtype: DType) -> Any:
     if dtype == "list<float>" and isinstance(value, list) and set(map(type, value)) == {float}:
         return value  # fast path for embeddings
     if dtype.startswith("list<") and isinstance(value, (list, tuple)):
-        return [checked_value(context, item, element_of(dtype)) for item in value]
+        return [validate_value(context, item, element_of(dtype)) for item in value]
     if dtype.startswith("map<") and isinstance(value, Mapping):
-        return {k: checked_value(context, v, element_of(dtype)) for k, v in value.items()}
-    if dtype in _FORMS and _FORMS[dtype][0](value):
-        return _FORMS[dtype][1](value)
+        return {k: validate_value(context, v, element_of(dtype)) for k, v in value.items()}
+    if dtype in _CONVERTERS and _CONVERTERS[dtype][0](value):
+        return _CONVERTERS[dtype][1](value)
     raise BadInput(f"{context}: {value!r} is not {dtype}", f"Use a value of type {dtype}.")
 
 
 def _is_int(value: Any) -> bool:
-    return (type(value) is int or type(value) is Duration) and fits(value)
+    return (type(value) is int or type(value) is Duration) and fits_int64(value)
 
 
-def _is_text(value: Any) -> bool:
+def _is_string(value: Any) -> bool:
     return isinstance(value, str) and (value.isascii() or is_unicode(value))
 
 
@@ -46,10 +46,10 @@ def _micros(value: Any) -> int:
     return micros(value) if isinstance(value, datetime) else int(value)
 
 
-_FORMS: dict[DType, tuple[Callable[[Any], bool], Callable[[Any], Any]]] = {
+_CONVERTERS: dict[DType, tuple[Callable[[Any], bool], Callable[[Any], Any]]] = {
     "bool": (lambda value: isinstance(value, bool), bool),
     "float": (lambda value: isinstance(value, float) or _is_int(value), float),
     "int": (_is_int, int),
-    "str": (_is_text, str),
+    "str": (_is_string, str),
     "time": (lambda value: isinstance(value, datetime) or _is_int(value), _micros),
 }

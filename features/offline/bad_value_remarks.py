@@ -9,10 +9,10 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import Expr
-from tondo.features.language.types import failure_causes, typed
+from tondo.features.language.types import annotate_types, failure_causes
 from tondo.features.values.dtypes import DType
 
-_MOST_NAMES = 5
+_MAX_NAMES = 5
 _LIMITS = {
     "distinct": "more than 10,000 distinct values (approx_distinct has no limit)",
     "histogram": "more than 1,000 distinct values in a histogram",
@@ -56,7 +56,7 @@ def error_remarks(
 
 
 def _format_counts(counts: Mapping[str, int], total: str) -> str:
-    largest = sorted(counts.items(), key=lambda item: -item[1])[:_MOST_NAMES]
+    largest = sorted(counts.items(), key=lambda item: -item[1])[:_MAX_NAMES]
     text = ", ".join(f"{ref} in {count:,}" for ref, count in largest) + f" of {total}"
     more = len(counts) - len(largest)
     return f"{text}, and {more} more feature{'s' * (more > 1)}" if more else text
@@ -85,9 +85,9 @@ def _plan_causes(plan: ServicePlan) -> Causes:
 
 def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) -> Iterator[str]:
     for expr in aggregation.expressions():
-        yield from failure_causes(typed(expr, columns))
+        yield from failure_causes(annotate_types(expr, columns))
     of = aggregation.of
-    if aggregation.kind == "sum" and of is not None and typed(of, columns).dtype == "int":
+    if aggregation.kind == "sum" and of is not None and annotate_types(of, columns).dtype == "int":
         yield "an integer beyond 64 bits"
     if aggregation.kind in _LIMITS:
         yield _LIMITS[aggregation.kind]
@@ -100,4 +100,4 @@ def _derived_causes(
 ) -> tuple[str, ...]:
     refs = (read if ":" in read else f"{view}:{read}" for read in read_features(expr))
     inherited = (cause for ref in refs for cause in causes.get(ref, ()))
-    return tuple(dict.fromkeys((*inherited, *failure_causes(typed(expr, schema)))))
+    return tuple(dict.fromkeys((*inherited, *failure_causes(annotate_types(expr, schema)))))

@@ -22,7 +22,7 @@ def bucket_of(keys: pa.Table, buckets: int) -> npt.NDArray[np.int64]:
     nulls = np.zeros(keys.num_rows, dtype=bool)
     for index, column in enumerate(keys.columns):
         column_hashes = _hashes(column.combine_chunks())
-        hashes = column_hashes if index == 0 else _finished(_mixed(hashes, column_hashes), 8)
+        hashes = column_hashes if index == 0 else _finalize(_mix(hashes, column_hashes), 8)
         nulls |= column.is_null().to_numpy()
     return np.where(nulls, 0, (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64) % buckets)
 
@@ -33,20 +33,22 @@ def _hashes(values: pa.Array) -> Hashes:
         return np.zeros(len(values), dtype=np.uint32)
     if pa.types.is_string(values.type):
         distinct = values.dictionary_encode()  # strings are slow to hash, so each is hashed once
-        hashes: Hashes = _of_text(distinct.dictionary)[distinct.indices.fill_null(0).to_numpy()]
+        hashes: Hashes = _hash_strings(distinct.dictionary)[
+            distinct.indices.fill_null(0).to_numpy()
+        ]
         return hashes
     if pa.types.is_floating(values.type):
         floats = values.fill_null(0).to_numpy().astype("<f8") + 0.0  # −0.0 is 0.0
-        return _of_numbers(floats.view("<i8"))
-    return _of_numbers(values.cast(pa.int64()).fill_null(0).to_numpy())
+        return _hash_numbers(floats.view("<i8"))
+    return _hash_numbers(values.cast(pa.int64()).fill_null(0).to_numpy())
 
 
-def _of_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:
+def _hash_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:
     words = numbers.astype("<i8").view("<u4").reshape(-1, 2)
-    return _finished(_mixed(_mixed(np.zeros(len(words), np.uint32), words[:, 0]), words[:, 1]), 8)
+    return _finalize(_mix(_mix(np.zeros(len(words), np.uint32), words[:, 0]), words[:, 1]), 8)
 
 
-def _of_text(strings: pa.Array) -> Hashes:
+def _hash_strings(strings: pa.Array) -> Hashes:
     data = pc.cast(strings, pa.binary())
     lengths = pc.binary_length(data).to_numpy(zero_copy_only=False).astype(np.int64)
     flat = np.frombuffer(b"".join(data.to_pylist()) + b"\0\0\0", dtype=np.uint8)
@@ -54,12 +56,12 @@ def _of_text(strings: pa.Array) -> Hashes:
     hashes = np.zeros(len(lengths), dtype=np.uint32)
     for block in range(int(lengths.max()) // 4):
         mask = lengths >= 4 * (block + 1)
-        hashes[mask] = _mixed(hashes[mask], _words(flat, starts[mask] + 4 * block, 4))
+        hashes[mask] = _mix(hashes[mask], _words(flat, starts[mask] + 4 * block, 4))
     for remainder in (1, 2, 3):
         mask = lengths % 4 == remainder
         tail = _words(flat, starts[mask] + lengths[mask] - remainder, remainder)
-        hashes[mask] ^= _scrambled(tail)
-    return _finished(hashes, lengths.astype(np.uint32))
+        hashes[mask] ^= _scramble(tail)
+    return _finalize(hashes, lengths.astype(np.uint32))
 
 
 def _words(flat: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: int) -> Hashes:
@@ -69,20 +71,20 @@ def _words(flat: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: in
     return words
 
 
-def _mixed(hashes: Hashes, words: Hashes) -> Hashes:
-    rotated = _rotated(hashes ^ _scrambled(words), 13)
+def _mix(hashes: Hashes, words: Hashes) -> Hashes:
+    rotated = _rotate_left(hashes ^ _scramble(words), 13)
     return (rotated * np.uint32(5) + np.uint32(0xE6546B64)).astype(np.uint32)
 
 
-def _scrambled(words: Hashes) -> Hashes:
-    return (_rotated(words * _C1, 15) * _C2).astype(np.uint32)
+def _scramble(words: Hashes) -> Hashes:
+    return (_rotate_left(words * _C1, 15) * _C2).astype(np.uint32)
 
 
-def _rotated(words: Hashes, bits: int) -> Hashes:
+def _rotate_left(words: Hashes, bits: int) -> Hashes:
     return (words << np.uint32(bits)) | (words >> np.uint32(32 - bits))
 
 
-def _finished(hashes: Hashes, lengths: Hashes | int) -> Hashes:
+def _finalize(hashes: Hashes, lengths: Hashes | int) -> Hashes:
     hashes = hashes ^ np.asarray(lengths, dtype=np.uint32)
     for multiplier, shift in ((0x85EBCA6B, 16), (0xC2B2AE35, 13)):
         hashes = (hashes ^ (hashes >> np.uint32(shift))) * np.uint32(multiplier)

@@ -12,10 +12,10 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.column_periods import column_period_remarks, load_period_remarks
 from tondo.features.offline.lake import Lake, TableInfo
-from tondo.features.offline.load_review import Reader
+from tondo.features.offline.load_review import LoadReader
 from tondo.features.offline.loaded_files import unfilled_columns
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.outside.table import open_outside
+from tondo.features.outside.table import open_external
 
 
 def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) -> Iterator[str]:
@@ -26,11 +26,11 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
     source = view.source
     columns = [name for name in view.columns_read() if name not in source.joined]
     if source.at is not None:
-        outside = open_outside(source)
+        outside = open_external(source)
         snapshot = outside.latest() if snapshot is None else snapshot
-        required = [*dict.fromkeys((*_times(source), *view.entity.keys, *source.id_columns))]
+        required = [*dict.fromkeys((*_time_columns(source), *view.entity.keys, *source.id_columns))]
         counts = outside.null_counts(snapshot, required, columns)
-        yield from _Gaps(view, counts).remarks()
+        yield from _ColumnGaps(view, counts).remarks()
         values = {name for each in view.aggregations.values() for name in each.columns()}
         unchecked = [n for n in columns if n in values - {*required} and not counts.absent[n]]
         yield from column_period_remarks(outside, snapshot, unchecked)
@@ -38,7 +38,7 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
     elif table := _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
-        yield from _Gaps(view, counts, table).remarks()
+        yield from _ColumnGaps(view, counts, table).remarks()
 
 
 def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Iterator[str]:
@@ -62,13 +62,13 @@ def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
     """Reports rows without an event id, which later loads cannot deduplicate against."""
     if source.id_columns and _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
-        columns = [*_times(source), *source.id_columns]
+        columns = [*_time_columns(source), *source.id_columns]
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
         yield from _id_remarks(source, counts)
 
 
 def missing_values(
-    load: Reader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
+    load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
 ) -> Iterator[str]:
     """Remarks on the periods of a load in which some columns are empty."""
     if _table_with_rows(source, lake, snapshot):
@@ -85,7 +85,7 @@ def _table_with_rows(source: Source, lake: Lake, snapshot: int | None) -> TableI
 
 
 @dataclass(frozen=True, slots=True)
-class _Gaps:
+class _ColumnGaps:
     """The nulls in the columns of a view. ``table`` is None for a table outside the lake."""
 
     view: FeatureView
@@ -94,64 +94,65 @@ class _Gaps:
 
     def remarks(self) -> Iterator[str]:
         view, source = self.view, self.view.source
-        required = dict.fromkeys((*_times(source), *view.entity.keys))
+        required = dict.fromkeys((*_time_columns(source), *view.entity.keys))
         for name in required:
-            yield from self._left_out(name)
+            yield from self._skipped_row_remarks(name)
         yield from _id_remarks(source, self.counts)
-        yield from self._unordered()
-        yield from self._unflagged()
+        yield from self._sequence_remarks()
+        yield from self._before_image_remarks()
         for name in view.columns_read():
             readers = [n for n, each in view.aggregations.items() if name in each.columns()]
             is_marker = name in (source.sequence, *source.id_columns, source.before_image)
             if name not in required and (readers or not is_marker):
                 features = ", ".join(f"{view.name}:{feature}" for feature in readers or ["*"])
-                yield from self._without_values(name, features)
+                yield from self._missing_value_remarks(name, features)
 
-    def _left_out(self, name: str) -> Iterator[str]:
+    def _skipped_row_remarks(self, name: str) -> Iterator[str]:
         source, count = self.view.source, self.counts.nulls[name]
         if count and count == self.counts.rows:
             yield self._no_history(name, f"{self.view.name}:*")
         elif count:
             # Some events have no key by nature, such as the orders of guests.
-            is_fault = name in _times(source) or self._never_loaded(name)
+            is_fault = name in _time_columns(source) or self._count_never_loaded(name)
             yield (
-                f"{_share(source, self.counts, count)} no value in {name!r}, so "
+                f"{_format_row_count(source, self.counts, count)} no value in {name!r}, so "
                 f"{self.view.name}:* skips them"
                 + (f". To include them, {self._remedy}" if is_fault else "")
             )
 
-    def _without_values(self, name: str, features: str) -> Iterator[str]:
+    def _missing_value_remarks(self, name: str, features: str) -> Iterator[str]:
         counts, table = self.counts, self.view.source.table
         if counts.rows and counts.empty[name] == counts.rows:
             yield self._no_history(name, features)
-        elif count := self._never_loaded(name):
+        elif count := self._count_never_loaded(name):
             when = "before it had" if count == counts.absent[name] else "without"
             yield (
                 f"{count:,} of the {counts.rows:,} rows of {table} were stored {when} the column "
                 f"{name!r}, so {features} has no values from them. To fill it, {self._remedy}"
             )
 
-    def _unordered(self) -> Iterator[str]:
+    def _sequence_remarks(self) -> Iterator[str]:
         source = self.view.source
         has_order = any(a.kind in ("first", "last") for a in self.view.aggregations.values())
-        if source.sequence and has_order and (count := self._never_loaded(source.sequence)):
+        if source.sequence and has_order and (count := self._count_never_loaded(source.sequence)):
             yield (
-                f"{_share(source, self.counts, count)} no value in {source.sequence!r} "
+                f"{_format_row_count(source, self.counts, count)} no value in {source.sequence!r} "
                 f"(sequence=), so first() and last() in {self.view.name} order them by value "
                 f"where times are equal. To fill it, {self._remedy}"
             )
 
-    def _unflagged(self) -> Iterator[str]:
+    def _before_image_remarks(self) -> Iterator[str]:
         """Reports rows without the before-image flag, if that column may have been renamed."""
         source = self.view.source
         flag = source.before_image
-        if flag is None or not (count := self._never_loaded(flag)):
+        if flag is None or not (count := self._count_never_loaded(flag)):
             return
         if self.table is None or any(
             column.type == pa.bool_() and column.name != flag for column in self.table.schema
         ):
             yield (
-                f"{_share(source, self.counts, count)} no value in {flag!r} (before_image=), so "
+                f"{_format_row_count(source, self.counts, count)} no value in {flag!r} "
+                "(before_image=), so "
                 f"none of them cancels an earlier row. If some should, {self._remedy}"
             )
 
@@ -162,7 +163,7 @@ class _Gaps:
             f"{self._remedy}"
         )
 
-    def _never_loaded(self, name: str) -> int:
+    def _count_never_loaded(self, name: str) -> int:
         """Counts the rows that were stored without a column, as opposed to with a null."""
         is_unfilled = self.table is not None and name in unfilled_columns(self.table)
         return (self.counts.empty if is_unfilled else self.counts.absent)[name]
@@ -174,18 +175,19 @@ class _Gaps:
 
 def _id_remarks(source: Source, counts: NullCounts) -> Iterator[str]:
     for name in source.id_columns:
-        if name not in _times(source) and (count := counts.nulls[name]):
+        if name not in _time_columns(source) and (count := counts.nulls[name]):
             yield (
-                f"{_share(source, counts, count)} no value in {name!r} (event_id=), so another "
+                f"{_format_row_count(source, counts, count)} no value in {name!r} "
+                "(event_id=), so another "
                 f"copy of such an event counts twice. To give them ids, {_remedy(source, counts)}"
             )
 
 
-def _times(source: Source) -> tuple[str, str]:
+def _time_columns(source: Source) -> tuple[str, str]:
     return source.event_time, source.available_at
 
 
-def _share(source: Source, counts: NullCounts, count: int) -> str:
+def _format_row_count(source: Source, counts: NullCounts, count: int) -> str:
     verb = "has" if count == 1 else "have"
     return f"{count:,} of the {counts.rows:,} rows of {source.table} {verb}"
 

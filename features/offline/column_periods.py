@@ -16,17 +16,17 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import micros
 from tondo.features.durations import DAY
-from tondo.features.offline.load_review import Reader, rows_text
+from tondo.features.offline.load_review import LoadReader, rows_text
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.upkeep import day_of
-from tondo.features.outside.table import OutsideTable
+from tondo.features.outside.table import ExternalTable
 
-_CHANCE = 0.001
+_SIGNIFICANCE_LEVEL = 0.001
 """A run of nulls is reported if it is less likely than this at the column's usual fill rate."""
 
 
 def column_period_remarks(
-    table: OutsideTable, snapshot: int, columns: Sequence[str]
+    table: ExternalTable, snapshot: int, columns: Sequence[str]
 ) -> Iterator[str]:
     """Reports periods in which a column is empty. Reads only columns that have nulls."""
     nulls = table.null_counts(snapshot, columns).nulls if columns else Counter()
@@ -42,7 +42,7 @@ def column_period_remarks(
             )
 
 
-def load_period_remarks(read: Reader, time: str, stored: NullCounts) -> Iterator[str]:
+def load_period_remarks(read: LoadReader, time: str, stored: NullCounts) -> Iterator[str]:
     """Reports periods of a load in which a column is empty. ``stored`` includes the load."""
     names = [name for name in +stored.nulls if name != time]
     if not names:
@@ -53,7 +53,9 @@ def load_period_remarks(read: Reader, time: str, stored: NullCounts) -> Iterator
         periods = list(_empty_periods(rows_by_day, counts)) if counts else []
         if not counts and stored.rows > loaded > 1:
             earlier_null_rate = (stored.nulls[name] - loaded) / (stored.rows - loaded)
-            periods = ["at all, unlike the stored rows"] * (earlier_null_rate**loaded < _CHANCE)
+            periods = ["at all, unlike the stored rows"] * (
+                earlier_null_rate**loaded < _SIGNIFICANCE_LEVEL
+            )
         for period in periods:
             yield f"these rows have no value in {name!r} {period}, so its features skip them"
 
@@ -88,13 +90,13 @@ def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> It
     between = sorted(day for day in rows_by_day if first <= day <= last)
     null_rate = 1 - values_by_day.total() / rows_in(between)
     for side, day, count in (("before", first, before), ("after", last, after)):
-        if count > 1 and null_rate**count < _CHANCE:
+        if count > 1 and null_rate**count < _SIGNIFICANCE_LEVEL:
             yield f"{side} {day_of(day * DAY)} ({rows_text(count)})"
     runs = groupby(between, key=lambda day: day in values_by_day)
     gaps = [list(days) for has_values, days in runs if not has_values]
     largest = max(gaps, key=rows_in, default=[])
     # A gap could have started after any day with a value.
-    if largest and len(values_by_day) * null_rate ** rows_in(largest) < _CHANCE:
+    if largest and len(values_by_day) * null_rate ** rows_in(largest) < _SIGNIFICANCE_LEVEL:
         others = f", or in {len(gaps) - 1:,} smaller gaps" if gaps[1:] else ""
         start, end = day_of(largest[0] * DAY), day_of(largest[-1] * DAY)
         yield f"from {start} to {end} ({rows_text(rows_in(largest))}){others}"

@@ -12,9 +12,9 @@ from tondo.features.algebra.view import micros, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.known_rows import Numbers, complete, row_digests
+from tondo.features.offline.known_rows import Numbers, non_null_mask, row_digests
 from tondo.features.offline.lake import OFFSET, Condition, Lake
-from tondo.features.offline.load_review import Reader, rows_text
+from tondo.features.offline.load_review import LoadReader, rows_text
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +46,10 @@ def compare(
         streamed += rows.num_rows - rows[OFFSET].null_count
     columns = [name for name in names if name not in empty] or names
     pieces = table.pieces(snapshot, [*names, OFFSET])
-    stored = _Rows.of((rows.filter(rows[OFFSET].is_null()) for rows in pieces), source, columns)
-    old, fresh = _Rows.of(loaded, source, columns), _Rows.of(new, source, columns)
+    stored = _RowDigests.of(
+        (rows.filter(rows[OFFSET].is_null()) for rows in pieces), source, columns
+    )
+    old, fresh = _RowDigests.of(loaded, source, columns), _RowDigests.of(new, source, columns)
     both = np.concatenate([old.contents, fresh.contents])
     is_repeated = np.isin(fresh.contents, stored.contents)
     is_known_id = np.isin(fresh.ids, stored.ids) & (fresh.ids != 0)
@@ -62,8 +64,8 @@ def compare(
 
 
 def reload_remarks(
-    new: Reader,
-    earlier: Callable[[Sequence[Condition]], Reader],
+    new: LoadReader,
+    earlier: Callable[[Sequence[Condition]], LoadReader],
     source: Source,
     views: Sequence[FeatureView],
     count: int,
@@ -102,14 +104,14 @@ def reload_remarks(
         yield f"these rows were added to the earlier ones, which still count. {hint}"
 
 
-def count_copies(read: Reader, source: Source) -> int:
+def count_copies(read: LoadReader, source: Source) -> int:
     """Counts the rows that duplicate an earlier row in all of the source's columns."""
     columns = [*source.given_columns]
-    digests = _joined([_digests(piece, source, columns) for piece in read(columns)])
+    digests = _concat([_digests(piece, source, columns) for piece in read(columns)])
     return len(digests) - len(np.unique(digests))
 
 
-def overlap_remarks(new: Reader, source: Source) -> Iterator[str]:
+def overlap_remarks(new: LoadReader, source: Source) -> Iterator[str]:
     """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
     if copies := count_copies(new, source):
         yield (
@@ -124,7 +126,7 @@ def _count_matches(
     rows: Iterable[pa.Table], others: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:
     """Counts the rows that match a row of ``others`` in ``columns``."""
-    digests = _joined([_digests(piece, source, columns) for piece in rows])
+    digests = _concat([_digests(piece, source, columns) for piece in rows])
     is_match = np.zeros(len(digests), dtype=bool)
     for piece in others:
         is_match |= np.isin(digests, _digests(piece, source, columns))
@@ -132,7 +134,7 @@ def _count_matches(
 
 
 @dataclass(frozen=True, slots=True)
-class _Rows:
+class _RowDigests:
     """Digests of rows and of their event ids (0 for none), and the columns that have values."""
 
     contents: Numbers
@@ -140,25 +142,25 @@ class _Rows:
     with_values: frozenset[str]
 
     @classmethod
-    def of(cls, pieces: Iterable[pa.Table], source: Source, columns: Sequence[str]) -> _Rows:
+    def of(cls, pieces: Iterable[pa.Table], source: Source, columns: Sequence[str]) -> _RowDigests:
         contents, ids, with_values = [], [], set[str]()
         for rows in pieces:
             contents.append(_digests(rows, source, columns))
             ids.append(np.zeros_like(contents[-1]))
             if source.id_columns and rows.num_rows:
-                has_id = complete(rows, source.id_columns)
+                has_id = non_null_mask(rows, source.id_columns)
                 ids[-1][has_id] = _digests(rows, source, source.id_columns)[has_id]
             with_values |= {n for n in rows.column_names if rows[n].null_count < rows.num_rows}
-        return cls(_joined(contents), _joined(ids), frozenset(with_values))
+        return cls(_concat(contents), _concat(ids), frozenset(with_values))
 
 
 def _digests(rows: pa.Table, source: Source, columns: Sequence[str]) -> Numbers:
     if not rows.num_rows:
-        return _joined([])
+        return _concat([])
     return np.asarray(row_digests([*typed_columns(rows, source, columns).values()])[0])
 
 
-def _joined(parts: Sequence[Numbers]) -> Numbers:
+def _concat(parts: Sequence[Numbers]) -> Numbers:
     return np.concatenate([np.zeros(0, np.uint64), *parts])
 
 

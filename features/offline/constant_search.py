@@ -20,7 +20,7 @@ from tondo.features.values.frozen import structure
 _SAMPLE_ROWS = 1_000_000
 """The search stops after this many rows without a similar value, to keep joins fast."""
 _BATCH_ROWS = 65_536
-_EXAMPLES = 5
+_MAX_EXAMPLES = 5
 
 
 @dataclass(slots=True, eq=False)
@@ -40,8 +40,8 @@ class ConstantSearch:
 
     def add(self, values: pa.Array) -> None:
         """Looks for the missing constants in a batch of distinct values."""
-        examples = dict.fromkeys([*self.examples, *values[:_EXAMPLES].to_pylist()])
-        self.examples = [*examples][:_EXAMPLES]
+        examples = dict.fromkeys([*self.examples, *values[:_MAX_EXAMPLES].to_pylist()])
+        self.examples = [*examples][:_MAX_EXAMPLES]
         for constant, similar in [*self.missing.items()]:
             if MATCHERS[self.op](values, constant).true_count:
                 del self.missing[constant]

@@ -10,15 +10,15 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import counting, micros
+from tondo.features.algebra.view import micros, valid_events
 from tondo.features.definitions.facts import ALWAYS
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import events_of
-from tondo.features.offline.exchange import read_place, write_split
-from tondo.features.offline.join import held, read_snapshots
+from tondo.features.offline.exchange import read_partition, write_split
+from tondo.features.offline.join import pin_snapshots, read_snapshots
 from tondo.features.offline.join_work import buckets_of_ids, event_side
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import scratch_beside, write_tables
@@ -26,12 +26,12 @@ from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_types
 from tondo.features.values.dtypes import to_arrow
 
 _BUCKETS = 64
-_MOST_TIMES = 100_000
-_KNOWN = "__known_at"
+_MAX_QUERY_TIMES = 100_000
+_KNOWN_AT = "__known_at"
 
 
 @dataclass(frozen=True, slots=True)
-class Dates:
+class DateRange:
     """A range of query times: start, end (excluded) and step, in µs.
 
     Without a step, ``end`` is the only query time.
@@ -47,7 +47,7 @@ class Dates:
             raise BadInput("the date range must end after it starts", "Pass a later end date.")
         if self.step is None:
             return [self.end]
-        if self.step <= 0 or (self.end - self.start) // self.step >= _MOST_TIMES:
+        if self.step <= 0 or (self.end - self.start) // self.step >= _MAX_QUERY_TIMES:
             raise BadInput(f"a step of {self.step} µs gives too many times", "Use a longer step.")
         return list(range(self.start, self.end, self.step))
 
@@ -55,7 +55,7 @@ class Dates:
 def write_dated_spine(
     plan: ServicePlan,
     lake: Lake,
-    dates: Dates,
+    dates: DateRange,
     out: Path,
     time_column: str = EVENT_TIME,
     snapshots: Mapping[str, int] | None = None,
@@ -71,9 +71,9 @@ def write_dated_spine(
     no meaning but is always the same. Memory holds one bucket of entities at a time. Raises
     BadInput if the plan's views have different keys.
     """
-    keys, times, types = _one_key(plan), dates.times(), spine_types(plan, time_column)
+    keys, times, types = _shared_key(plan), dates.times(), spine_types(plan, time_column)
     snapshot_ids = read_snapshots(plan, lake, snapshots)
-    with scratch_beside(out) as folder, held(lake, snapshot_ids):
+    with scratch_beside(out) as folder, pin_snapshots(lake, snapshot_ids):
         chunks = []
         for number, entities in enumerate(
             _first_events(plan, lake, dates, keys, snapshot_ids, folder)
@@ -87,7 +87,7 @@ def write_dated_spine(
     return out
 
 
-def _one_key(plan: ServicePlan) -> tuple[str, ...]:
+def _shared_key(plan: ServicePlan) -> tuple[str, ...]:
     keys = {view.key_columns for view in plan.views}
     if len(keys) != 1 or plan.request_columns:
         needed = ", ".join((*plan.key_columns, *plan.request_columns)) or "no key"
@@ -101,7 +101,7 @@ def _one_key(plan: ServicePlan) -> tuple[str, ...]:
 def _first_events(
     plan: ServicePlan,
     lake: Lake,
-    dates: Dates,
+    dates: DateRange,
     keys: tuple[str, ...],
     snapshots: Mapping[str, int],
     folder: Path,
@@ -111,11 +111,11 @@ def _first_events(
     has_events = not all(view.source.has_facts for view in views)
     for view in views:
         source = view.source
-        for events in _counting(view, lake, snapshots[source.table], dates.end, folder):
+        for events in _valid_events(view, lake, snapshots[source.table], dates.end, folder):
             event_times = micros(events.column(source.event_time))
             known_at = np.maximum(event_times, micros(events.column(source.available_at)))
             table = events.select(view.entity.keys).rename_columns(list(keys))
-            table = table.append_column(_KNOWN, pa.array(known_at))
+            table = table.append_column(_KNOWN_AT, pa.array(known_at))
             if dates.step is None and has_events:
                 table = table.filter(pa.array(event_times >= dates.start))
             elif source.has_facts and has_events:
@@ -124,7 +124,7 @@ def _first_events(
             yield _earliest(table, keys)
 
 
-def _counting(
+def _valid_events(
     view: FeatureView, lake: Lake, snapshot: int, end: int, folder: Path
 ) -> Iterator[pa.Table]:
     """The events that were available by ``end`` and are neither late nor duplicates, in pieces."""
@@ -138,14 +138,18 @@ def _counting(
         for number, piece in enumerate(pieces):
             paths.append(folder / f"ids-{number}.arrow")
             write_split(paths[-1], piece, buckets_of_ids(piece, source, _BUCKETS), _BUCKETS)
-        pieces = (read_place(paths, bucket) for bucket in range(_BUCKETS if paths else 0))
-    return (counting(piece, source) for piece in pieces if piece.num_rows)
+        pieces = (read_partition(paths, bucket) for bucket in range(_BUCKETS if paths else 0))
+    return (valid_events(piece, source) for piece in pieces if piece.num_rows)
 
 
 def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
     """One row for each entity, with its earliest time."""
-    groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN, "min")])
-    return groups.select([*keys, f"{_KNOWN}_min"]).rename_columns([*keys, _KNOWN]).combine_chunks()
+    groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN_AT, "min")])
+    return (
+        groups.select([*keys, f"{_KNOWN_AT}_min"])
+        .rename_columns([*keys, _KNOWN_AT])
+        .combine_chunks()
+    )
 
 
 def _rows(
@@ -155,11 +159,11 @@ def _rows(
     query_times = np.array(times)
     size = max(1, PART_ROWS // len(times))
     for bucket in range(_BUCKETS if chunks else 0):
-        entities = _earliest(read_place(chunks, bucket), keys)
+        entities = _earliest(read_partition(chunks, bucket), keys)
         entities = entities.sort_by([(name, "ascending") for name in keys])
         for start in range(0, entities.num_rows, size):
             batch = entities.slice(start, size)
-            known_at = batch.column(_KNOWN).to_numpy()
+            known_at = batch.column(_KNOWN_AT).to_numpy()
             entity, time = np.nonzero(known_at[:, None] <= query_times - lag)
             if len(entity):
                 column = pa.array(query_times[time]).cast(to_arrow("time"))

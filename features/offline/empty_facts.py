@@ -8,27 +8,27 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.compiled import compile_aggregation
-from tondo.features.algebra.fact_rows import whole_facts
+from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
-from tondo.features.offline.load_review import Reader
+from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, non_null_mask, row_digests
+from tondo.features.offline.load_review import LoadReader
 
-_SHOWN = 5
+_MAX_COLUMNS_SHOWN = 5
 
 
-def kept_value_remarks(
-    new: Reader, earlier: Reader, source: Source, views: Sequence[FeatureView]
+def stale_value_remarks(
+    new: LoadReader, earlier: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
     """A remark for each view that now mixes the values of a new row and an earlier one.
 
     Earlier loads are only read if the new one has empty fields.
     """
     for view in views if source.has_facts else ():
-        fields = _Fields(view, source)
-        stale = fields.kept_keys(new, earlier)
+        fields = _LastValueFields(view, source)
+        stale = fields.stale_keys(new, earlier)
         if not stale:
             continue
         count = sum(map(len, stale.values()))
@@ -36,14 +36,16 @@ def kept_value_remarks(
         name, keys = next(iter(stale.items()))
         yield (
             f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but had "
-            f"a value before, in {', '.join(columns[:_SHOWN])}{', …' * (len(columns) > _SHOWN)} "
+            "a value before, in "
+            f"{', '.join(columns[:_MAX_COLUMNS_SHOWN])}"
+            f"{', …' * (len(columns) > _MAX_COLUMNS_SHOWN)} "
             f"(such as for {fields.key_text(new, keys[0])}). last() in {view.name} keeps the "
             "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
             f"inside last() in the feature {name}"
         )
 
 
-class _Fields:
+class _LastValueFields:
     """The input values of a view's ``last()`` features, by key digest."""
 
     def __init__(self, view: FeatureView, source: Source) -> None:
@@ -59,7 +61,7 @@ class _Fields:
         value = Aggregation("last", self._features[feature].spec.of)
         return sorted(value.columns())
 
-    def kept_keys(self, new: Reader, earlier: Reader) -> dict[str, Numbers]:
+    def stale_keys(self, new: LoadReader, earlier: LoadReader) -> dict[str, Numbers]:
         """By feature, the keys that have a value in earlier rows but none in their new rows."""
         empty = {name: [np.zeros(0, np.uint64)] for name in self._features}
         filled = {name: NumberSet() for name in self._features}
@@ -75,20 +77,20 @@ class _Fields:
             had_value[name] |= np.isin(candidates[name], keys[has_value])
         return {name: candidates[name][had] for name, had in had_value.items() if had.any()}
 
-    def key_text(self, read: Reader, digest: np.uint64) -> str:
+    def key_text(self, read: LoadReader, digest: np.uint64) -> str:
         """Finds the key with this digest and formats it, such as ``user=ann``."""
         tables = read(self._view.entity.keys)
         matches = (rows.filter(pa.array(self._digests(rows) == digest)) for rows in tables)
         (key,) = next(rows for rows in matches if rows.num_rows).slice(0, 1).to_pylist()
         return ", ".join(f"{name}={value}" for name, value in key.items())
 
-    def _values(self, read: Reader) -> Iterator[tuple[str, Numbers, Mask]]:
+    def _values(self, read: LoadReader) -> Iterator[tuple[str, Numbers, Mask]]:
         """For each feature and piece: the keys of its rows, and whether each row has a value."""
         names = list(self._source.columns)
         for piece in read(names) if self._features else ():
-            rows = whole_facts(piece, self._view)
+            rows = deduplicate_facts(piece, self._view)
             columns, keys = typed_columns(rows, self._source, names), self._digests(rows)
-            has_key = complete(rows, self._view.entity.keys)
+            has_key = non_null_mask(rows, self._view.entity.keys)
             for name, feature in self._features.items():
                 taken = feature.take(columns, rows.num_rows)
                 if taken.values is not None:

@@ -16,13 +16,13 @@ from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.windows import hop_of, window_start
 
-_MOST_NAMES = 5
+_MAX_NAMES = 5
 
 
-def listed(names: Sequence[str]) -> str:
+def names_with_verb(names: Sequence[str]) -> str:
     """Formats the first few names, followed by "is" or "are"."""
-    more = f" and {len(names) - _MOST_NAMES} more" if len(names) > _MOST_NAMES else ""
-    return f"{', '.join(names[:_MOST_NAMES])}{more} {'is' if len(names) == 1 else 'are'}"
+    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return f"{', '.join(names[:_MAX_NAMES])}{more} {'is' if len(names) == 1 else 'are'}"
 
 
 def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
@@ -42,7 +42,8 @@ def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
     if not has_rows:
         return ["The result has no rows."]
     return [
-        f"{listed(list(empty.values()))} empty in every row. Check that the rows have the keys of "
+        f"{names_with_verb(list(empty.values()))} empty in every row. Check that the rows "
+        "have the keys of "
         "the events, that their times are neither before the data nor long after it, and that "
         "some event passes the features' conditions."
     ]

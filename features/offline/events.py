@@ -14,11 +14,11 @@ import pyarrow.parquet as pq
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
-from tondo.features.offline.exchange import open_place
+from tondo.features.offline.exchange import open_partition
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.outside.table import OutsideTable, open_outside
+from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.reading.piece import row_ranges
-from tondo.features.system.lake_files import each_read, file_system
+from tondo.features.system.lake_files import file_system, read_each
 from tondo.features.values.dtypes import to_arrow
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class EventFiles:
         return tuple(f for f in self.files if f.bucket is not None and f.bucket % buckets == bucket)
 
 
-def grouped(files: Sequence[Any], max_rows: int) -> Iterator[tuple[Any, ...]]:
+def group_files(files: Sequence[Any], max_rows: int) -> Iterator[tuple[Any, ...]]:
     """Groups files into batches of at most ``max_rows`` rows. A larger file is its own batch."""
     for part in row_ranges([file.rows for file in files], max_rows):
         yield tuple(files[part.start : part.stop])
@@ -79,10 +79,10 @@ def read_files(
     files: Sequence[EventFile], source: Source, columns: Sequence[str], repeated: Sequence[str] = ()
 ) -> pa.Table:
     """Reads files in order, skipping the row numbers listed in the ``repeated`` files."""
-    return pa.concat_tables(each_file(files, source, columns, repeated))
+    return pa.concat_tables(iter_file_tables(files, source, columns, repeated))
 
 
-def each_file(
+def iter_file_tables(
     files: Sequence[EventFile], source: Source, columns: Sequence[str], repeated: Sequence[str] = ()
 ) -> Iterator[pa.Table]:
     """Yields one table per file, skipping the row numbers listed in the ``repeated`` files."""
@@ -91,7 +91,7 @@ def each_file(
         return _read_file(file, source, columns, repeated)
 
     if files:
-        yield from each_read(read, files, files[0].path)
+        yield from read_each(read, files, files[0].path)
 
 
 def _read_file(
@@ -105,7 +105,7 @@ def _read_file(
     table = table.select(columns)
     mask = np.ones(table.num_rows, dtype=bool)
     for path in repeated:
-        numbers = open_place(path, 0).column(0).to_numpy()
+        numbers = open_partition(path, 0).column(0).to_numpy()
         low, high = np.searchsorted(numbers, [file.first, file.first + table.num_rows])
         mask[numbers[low:high] - file.first] = False
     return table if mask.all() else table.filter(pa.array(mask))
@@ -157,11 +157,11 @@ class LakeEvents:
             yield self.scan(snapshot, columns, where)
         elif snapshot:
             files = lake.files(self._name, snapshot=snapshot, where=where)
-            for group in grouped(files, _TOGETHER):
+            for group in group_files(files, _TOGETHER):
                 yield lake.read(self._name, group, columns=columns, where=where)
 
 
-EventTable: TypeAlias = "LakeEvents | OutsideTable | JoinedEvents"
+EventTable: TypeAlias = "LakeEvents | ExternalTable | JoinedEvents"
 """The table behind a source, in the types that the source declares.
 
 A snapshot is a number by which the same rows can be read again.
@@ -173,7 +173,7 @@ def events_of(source: Source, lake: Lake, snapshots: Mapping[str, int] | None = 
 
     ``snapshots`` maps each table that the source joins to the snapshot to read.
     """
-    table = LakeEvents(lake, source.table) if source.at is None else open_outside(source)
+    table = LakeEvents(lake, source.table) if source.at is None else open_external(source)
     if not source.joins:
         return table
     from tondo.features.offline.joined_events import JoinedEvents

@@ -16,52 +16,52 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.system.lake_files import each_read, file_system, is_local
+from tondo.features.system.lake_files import file_system, is_local, read_each
 from tondo.features.system.storage import new_file
 
-Place = Path | str
+ExchangePath = Path | str
 
 
 def write_split(
-    path: Place, table: pa.Table, partition_ids: npt.NDArray[np.int64], partitions: int
+    path: ExchangePath, table: pa.Table, partition_ids: npt.NDArray[np.int64], partitions: int
 ) -> list[int]:
     """Writes one batch per partition, preserving row order. Returns the batch sizes."""
     # NumPy sorts numbers of up to 16 bits by counting, which is ten times as fast.
     order = np.argsort(partition_ids.astype(np.min_scalar_type(partitions)), kind="stable")
     ordered = table.take(pa.array(order)).combine_chunks()
     cuts = np.searchsorted(partition_ids[order], np.arange(partitions + 1)).tolist()
-    with _created(path, table.schema) as writer:
+    with _open_writer(path, table.schema) as writer:
         for start, end in itertools.pairwise(cuts):
             writer.write_batch(_one_batch(ordered.slice(start, end - start)))
     return [end - start for start, end in itertools.pairwise(cuts)]
 
 
-def write_parts(path: Place, parts: Iterable[pa.Table]) -> list[int]:
+def write_parts(path: ExchangePath, parts: Iterable[pa.Table]) -> list[int]:
     """Writes one batch per part, using the first part's schema. Returns the batch sizes."""
     rows: list[int] = []
     with ExitStack() as stack:
         for part in parts:
             if not rows:
                 schema = part.schema
-                writer = stack.enter_context(_created(path, schema))
+                writer = stack.enter_context(_open_writer(path, schema))
             writer.write_batch(_one_batch(part.cast(schema)))
             rows.append(part.num_rows)
     return rows
 
 
-def read_place(paths: Sequence[Place], partition: int) -> pa.Table:
+def read_partition(paths: Sequence[ExchangePath], partition: int) -> pa.Table:
     """Reads one partition from several exchange files, in file order."""
     return pa.concat_tables(
-        each_read(lambda path: open_place(path, partition), paths, str(paths[0]))
+        read_each(lambda path: open_partition(path, partition), paths, str(paths[0]))
     )
 
 
-def open_place(path: Place, partition: int) -> pa.Table:
+def open_partition(path: ExchangePath, partition: int) -> pa.Table:
     """Reads one partition from an exchange file."""
     return pa.Table.from_batches([open_exchange(path).get_batch(partition)])
 
 
-def open_exchange(path: Place) -> pa.ipc.RecordBatchFileReader:
+def open_exchange(path: ExchangePath) -> pa.ipc.RecordBatchFileReader:
     """Opens an exchange file. A local file is memory-mapped."""
     files, name = file_system(str(path))
     return pa.ipc.open_file(
@@ -70,7 +70,7 @@ def open_exchange(path: Place) -> pa.ipc.RecordBatchFileReader:
 
 
 @contextmanager
-def _created(path: Place, schema: pa.Schema) -> Iterator[pa.ipc.RecordBatchFileWriter]:
+def _open_writer(path: ExchangePath, schema: pa.Schema) -> Iterator[pa.ipc.RecordBatchFileWriter]:
     files, name = file_system(str(path))
     with new_file(files, name) as sink, pa.ipc.new_file(sink, schema) as writer:
         yield writer

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
 
-from tondo.features.offline.lake import MARK, History, Snapshot
+from tondo.features.offline.lake import MARK_PREFIX, History, Snapshot
 
 _LANDING = re.compile(r".+/\d+/\d+")
 """The digest of events that were copied from a log: stream, partition and first offset."""
@@ -54,7 +54,7 @@ class Footprint:
         return replace(
             self,
             last=history.snapshots[-1],
-            marks={key: value for key, value in summary.items() if key.startswith(MARK)},
+            marks={key: value for key, value in summary.items() if key.startswith(MARK_PREFIX)},
             load_times=(*self.load_times, *(at for at, _ in new)),
             load_totals=(*self.load_totals, *list(totals)[1:]),
             replaced_bytes=self.replaced_bytes + _replaced_bytes(history),

@@ -15,13 +15,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.facts import ALWAYS, with_times
-from tondo.features.definitions.sources import APPENDED, DEAD_LETTERS, Source, too_early
+from tondo.features.definitions.sources import APPENDED, DEAD_LETTERS, Source, future_event_reason
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Ints, KnownRows, known_rows
 from tondo.features.offline.lake import (
-    MARK,
+    MARK_PREFIX,
     REPEATED,
     Condition,
     Lake,
@@ -30,31 +30,31 @@ from tondo.features.offline.lake import (
 )
 from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.loaded_files import (
-    Skipped,
+    SkippedFiles,
     files_to_skip,
-    marks_after,
-    marks_of_only,
+    marks_for_append,
+    marks_for_replace_all,
     undeclared_columns,
 )
-from tondo.features.offline.open_schema import Needed, with_open_schema
+from tondo.features.offline.open_schema import RequiredColumns, with_open_schema
 from tondo.features.offline.replacing import (
-    erased_values,
-    losses,
-    refuse_emptying,
-    refuse_erasing,
-    refuse_reviving,
+    check_no_emptied_days,
+    check_no_erased_columns,
+    check_no_revived_duplicates,
+    erased_value_remarks,
+    row_loss_remarks,
     rows_by_day,
     utc_day_remarks,
     value_counts,
 )
 from tondo.features.offline.uniqueness import POSITION, duplicate_positions, rule_name
-from tondo.features.offline.upkeep import KeptLake
+from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import Clock, SystemClock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 
@@ -63,13 +63,13 @@ FUTURE_TOLERANCE = DAY
 Mask = npt.NDArray[np.bool_]
 REASON, FILE = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""
-BROKEN = "not as expected: "
+RULE_VIOLATION_PREFIX = "not as expected: "
 """The prefix of a dead letter's reason when a rule rejected it. The rule's name follows."""
-REPLACED = f"{MARK}replaced"
+REPLACED = f"{MARK_PREFIX}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
-Range = tuple[int, int]
+TimeRange = tuple[int, int]
 """Start and end of a range of event times, UTC µs; the end is excluded."""
-ALL_TIME: Range = (-(1 << 62), 1 << 62)
+ALL_TIME: TimeRange = (-(1 << 62), 1 << 62)
 """The range that covers all rows, including those without an event time."""
 
 
@@ -117,10 +117,10 @@ def ingest(
     *,
     again: bool = False,
     clock: Clock | None = None,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
-    needed: Needed | None = None,
+    needed: RequiredColumns | None = None,
 ) -> IngestReport:
     """Adds files, or folders of files, to the source's table in one atomic snapshot.
 
@@ -133,15 +133,17 @@ def ingest(
     Raises NotFound for a missing file, BadInput with file, column and row for data that does not
     match the source, Unavailable if the disk is full. Nothing is added then.
     """
-    intake = open_intake(lake, source, files, again=again, format=format, needed=needed)
+    intake = plan_ingest(lake, source, files, again=again, format=format, needed=needed)
     if not intake.todo:
         return nothing_to_do(lake, intake)
     source = intake.source
     now = (clock or SystemClock()).now()
-    screen = Screen(source, now + future_tolerance, future_tolerance, intake.is_first)
+    screen = RowValidator(source, now + future_tolerance, future_tolerance, intake.is_first)
     (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], again=again)
     with known_rows(lake, source, again) as known:
-        new = _then_letters(lake, intake, screen, typed_pieces(intake, screen, progress, known))
+        new = _yield_then_store_dead_letters(
+            lake, intake, screen, typed_pieces(intake, screen, progress, known)
+        )
         try:
             snapshot = lake.append(source.table, new, digest=intake.digest, summary=intake.marks)
         except Conflict:
@@ -152,7 +154,7 @@ def ingest(
 
 
 @dataclass(frozen=True, slots=True)
-class Intake:
+class IngestPlan:
     """The files that are still to be read, and the digest to record with them.
 
     ``is_first`` says that the table had no rows before. ``remarks`` are about the skipped files,
@@ -179,7 +181,9 @@ class Intake:
         """Builds the report for a committed load, adding ``remarks`` to the files' remarks."""
         skipped, conflicting = known if self.source.event_id else 0, counts["conflicting"]
         broken = {
-            key.removeprefix(BROKEN): n for key, n in counts.items() if key.startswith(BROKEN)
+            key.removeprefix(RULE_VIOLATION_PREFIX): n
+            for key, n in counts.items()
+            if key.startswith(RULE_VIOLATION_PREFIX)
         }
         return IngestReport(
             self.source.table,
@@ -194,8 +198,8 @@ class Intake:
             remarks=(
                 *self.remarks,
                 *sum((*remarks, *(rows.remarks for rows in self.todo)), Remarks()).texts(),
-                *_kept(self.source, counts.get("unexpected", 0), broken),
-                *_conflicting(self.source, conflicting),
+                *_violation_remarks(self.source, counts.get("unexpected", 0), broken),
+                *_conflict_remarks(self.source, conflicting),
                 *_redelivery_remarks(self.source, counts.get("redelivered", 0)),
             ),
             conflicting=conflicting,
@@ -203,14 +207,14 @@ class Intake:
         )
 
 
-def _kept(source: Source, count: int, rules: Iterable[str]) -> Iterator[str]:
+def _violation_remarks(source: Source, count: int, rules: Iterable[str]) -> Iterator[str]:
     if count:
         letters = dead_letter_name(source)
         names = "; ".join(rules)
         yield f"{count:,} rows failed expectations but were loaded (see {letters}): {names}"
 
 
-def _conflicting(source: Source, count: int) -> Iterator[str]:
+def _conflict_remarks(source: Source, count: int) -> Iterator[str]:
     if count:
         rows = "1 row differs" if count == 1 else f"{count:,} rows differ"
         yield (
@@ -230,16 +234,16 @@ def _redelivery_remarks(source: Source, count: int) -> Iterator[str]:
         )
 
 
-def open_intake(
+def plan_ingest(
     lake: Lake,
     source: Source,
     paths: Iterable[str | Path],
     *,
     again: bool = False,
     format: Format | None = None,
-    needed: Needed | None = None,
+    needed: RequiredColumns | None = None,
     replacing: bool = False,
-) -> Intake:
+) -> IngestPlan:
     """Checks the files' columns, creates the table and finds the files that are new to it.
 
     ``again`` reads all files. ``replacing`` reads known files too, but only one of several copies.
@@ -250,7 +254,7 @@ def open_intake(
     table = lake.describe(source.table)
     digests = {part.file: digest_of(part, source) for part in rows}
     format = (format or Format()).over(source.format)
-    skip = Skipped()
+    skip = SkippedFiles()
     if not (again or replacing):
         has_folder = any(map(os.path.isdir, paths))
         skip = files_to_skip(lake, table, source, digests.values(), format, has_folder=has_folder)
@@ -261,7 +265,7 @@ def open_intake(
         f"{digest}@{table.snapshot}" if source.has_facts or digest in table.digests else digest
         for digest in new
     )
-    return Intake(
+    return IngestPlan(
         source,
         todo=tuple(part for part in rows if part.file in files),
         skipped=tuple(str(part.file.path) for part in rows if part.file not in files),
@@ -270,7 +274,7 @@ def open_intake(
         left_out=left_out,
         is_first=not table.rows,
         remarks=skip.remarks,
-        marks=marks_after(table, source, format),
+        marks=marks_for_append(table, source, format),
     )
 
 
@@ -279,7 +283,7 @@ def open_rows(
     source: Source,
     paths: Iterable[str | Path],
     format: Format | None = None,
-    needed: Needed | None = None,
+    needed: RequiredColumns | None = None,
 ) -> tuple[Source, list[TypedRows], Mapping[str, str]]:
     """Opens files. Returns the source with its schema, the files, and the skipped columns.
 
@@ -336,7 +340,7 @@ def digest_of(rows: TypedRows, source: Source) -> str:
 
 
 @dataclass(slots=True)
-class Screen:
+class RowValidator:
     """Separates valid rows from dead letters, and counts both.
 
     ``latest`` is the maximum accepted ``available_at`` in UTC µs: now plus ``tolerance``. ``first``
@@ -367,7 +371,7 @@ class Screen:
         no_available = available.is_null().to_numpy()
         malformed = no_event | no_available
         in_future = pc.fill_null(pc.greater(available, self.latest), False).to_numpy() & ~malformed
-        unexpected = self._unexpected(rows, malformed | in_future)
+        unexpected = self._find_violations(rows, malformed | in_future)
         violates = np.any([np.zeros_like(in_future), *unexpected.values()], axis=0)
         is_kept = self.source.keeps_unexpected
         refused = malformed | in_future | (violates & (not is_kept))
@@ -381,11 +385,11 @@ class Screen:
         for reason, mask in (
             (f"no {self.source.event_time}", no_event),
             (f"no {self.source.available_at}", no_available & ~no_event),
-            (too_early(self.source, self.tolerance), in_future),
+            (future_event_reason(self.source, self.tolerance), in_future),
             *unexpected.items(),
         ):
             if mask.any():
-                self._set_aside(rows.filter(pa.array(mask)), reason, file)
+                self._add_dead_letters(rows.filter(pa.array(mask)), reason, file)
         self.counts.update({reason: int(mask.sum()) for reason, mask in unexpected.items()})
         valid = rows.filter(pa.array(~refused)) if refused.any() else rows
         if known is None:
@@ -394,15 +398,15 @@ class Screen:
         self.counts["redelivered"] = known.redelivered
         if differing.num_rows:
             self.counts["conflicting"] += differing.num_rows
-            self._set_aside(differing, conflict_reason(self.source), file)
+            self._add_dead_letters(differing, conflict_reason(self.source), file)
         return new
 
-    def _set_aside(self, letters: pa.Table, reason: str, file: str) -> None:
+    def _add_dead_letters(self, letters: pa.Table, reason: str, file: str) -> None:
         for name, text in ((REASON, reason), (FILE, file)):
             letters = letters.append_column(name, pa.repeat(text, letters.num_rows))
         self.dead.append(letters)
 
-    def _unexpected(self, rows: pa.Table, excluded: Mask) -> dict[str, Mask]:
+    def _find_violations(self, rows: pa.Table, excluded: Mask) -> dict[str, Mask]:
         """Returns a mask of rule violations per reason, ignoring the rows in ``excluded``."""
         masks: dict[str, Mask] = {}
         if self.source.expect is None:
@@ -423,25 +427,25 @@ class Screen:
         start, self._position = self._position, self._position + count
         low, high = np.searchsorted(self.duplicates, [start, self._position])
         rows = (self.duplicates[low:high] - start).tolist()
-        return dict.fromkeys(rows, BROKEN + rule_name(self.source))
+        return dict.fromkeys(rows, RULE_VIOLATION_PREFIX + rule_name(self.source))
 
 
-Share = Sequence[tuple[TypedRows, Sequence[int] | None]]
+LoadShard = Sequence[tuple[TypedRows, Sequence[int] | None]]
 """One validator's part of a load: files, each with its row groups or None for all."""
 
 
-def whole_files(files: Iterable[TypedRows]) -> Share:
+def whole_files(files: Iterable[TypedRows]) -> LoadShard:
     """Returns a shard that covers all rows of the files."""
     return [(file, None) for file in files]
 
 
 def find_duplicates(
     lake: Lake,
-    screen: Screen,
-    shares: Sequence[Share],
+    screen: RowValidator,
+    shares: Sequence[LoadShard],
     *,
     again: bool = False,
-    span: Range | None = None,
+    span: TimeRange | None = None,
 ) -> Sequence[Ints | None]:
     """Returns the duplicate positions in each shard. ``span`` is the range being replaced.
 
@@ -460,7 +464,7 @@ def find_duplicates(
                 for rows in replace(file, remarks=Remarks()).tables(groups):
                     positions = pa.array(np.arange(position, position + rows.num_rows))
                     position += rows.num_rows
-                    trial = Screen(source, screen.latest, screen.tolerance)
+                    trial = RowValidator(source, screen.latest, screen.tolerance)
                     yield trial.accept(rows.append_column(POSITION, positions), "", stored_ids)
 
     with known_rows(lake, source, again) as known:
@@ -503,7 +507,10 @@ def store_dead_letters(
 
 
 def typed_pieces(
-    intake: Intake, screen: Screen, progress: Advance | None, known: KnownRows | None = None
+    intake: IngestPlan,
+    screen: RowValidator,
+    progress: ProgressCallback | None,
+    known: KnownRows | None = None,
 ) -> Iterator[pa.Table]:
     """Yields the valid rows of all pending files, counting them in ``screen``."""
     task, rows_read = f"ingest {intake.source.name}", 0
@@ -516,31 +523,31 @@ def typed_pieces(
                 progress(task, rows_read, max(rows_read, total))
 
 
-def _then_letters(
-    lake: Lake, intake: Intake, screen: Screen, pieces: Iterator[pa.Table]
+def _yield_then_store_dead_letters(
+    lake: Lake, intake: IngestPlan, screen: RowValidator, pieces: Iterator[pa.Table]
 ) -> Iterator[pa.Table]:
     """Yields ``pieces``, then stores the dead letters before the rows are committed."""
     yield from pieces
     store_dead_letters(lake, intake.source, screen.dead, intake.digest, screen.counts["unexpected"])
 
 
-def nothing_to_do(lake: Lake, intake: Intake) -> IngestReport:
+def nothing_to_do(lake: Lake, intake: IngestPlan) -> IngestReport:
     """Returns the report for a load whose files were all ingested before."""
     report = intake.report(Counter(), lake.describe(intake.source.table).snapshot)
     return replace(report, nothing_to_do=True, remarks=intake.remarks)
 
 
 def replace_range(
-    lake: KeptLake,
+    lake: MaintainedLake,
     source: Source,
     files: Iterable[str | Path],
-    span: Range,
+    span: TimeRange,
     *,
     clock: Clock | None = None,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
-    needed: Needed | None = None,
+    needed: RequiredColumns | None = None,
     readers: Mapping[str, str] | None = None,
 ) -> IngestReport:
     """Replaces a source's rows in a time range with the rows in ``files``.
@@ -558,13 +565,17 @@ def replace_range(
             f"To append rows, run: tondo features ingest {source.name} FILE. To replace all rows, "
             "add --replace all.",
         )
-    intake = open_intake(lake, source, files, replacing=True, format=format, needed=needed)
+    intake = plan_ingest(lake, source, files, replacing=True, format=format, needed=needed)
     source = intake.source
     now = (clock or SystemClock()).now()
-    screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
+    screen = RowValidator(source, now + future_tolerance, future_tolerance, first=True)
     (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], span=span)
-    time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
-    missing = _lacking_columns(lake, intake)
+    time, table, old = (
+        source.event_time,
+        LakeEvents(lake, source.table),
+        range_conditions(source, span),
+    )
+    missing = _missing_columns(lake, intake)
     columns = [*dict.fromkeys([*missing, *source.given_columns])]
     old_days, new_days = Counter[int](), Counter[int]()
     old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
@@ -578,7 +589,9 @@ def replace_range(
     def validate_rows(known: KnownRows) -> Iterator[pa.Table]:
         has_outside_id = known.ids_outside(*span)
         duplicates = []
-        for rows in _within(source, span, typed_pieces(intake, screen, progress), day_remarks):
+        for rows in _check_in_range(
+            source, span, typed_pieces(intake, screen, progress), day_remarks
+        ):
             new_days.update(rows_by_day([rows[time]]))
             new_values.update(value_counts(rows, columns))
             if source.event_id:
@@ -594,31 +607,33 @@ def replace_range(
             reason for letters in screen.dead for reason in letters[REASON].to_pylist()
         )
         if not source.has_facts:
-            refuse_emptying(old_days, new_days, (each[time] for each in screen.dead), reasons)
+            check_no_emptied_days(old_days, new_days, (each[time] for each in screen.dead), reasons)
         if new_days:  # otherwise whole rows are removed on purpose
             at_risk = {name: user for name, user in (readers or {}).items() if name in missing}
-            refuse_erasing(source, old_values, new_values, at_risk)
+            check_no_erased_columns(source, old_values, new_values, at_risk)
         if source.event_id:
-            refuse_reviving(table, source, old, span, has_outside_id, duplicates)
+            check_no_revived_duplicates(table, source, old, span, has_outside_id, duplicates)
 
     with known_rows(lake, source) as known:
-        rows = _then_letters(lake, intake, screen, validate_rows(known))
+        rows = _yield_then_store_dead_letters(lake, intake, screen, validate_rows(known))
         summary = {**intake.marks, REPLACED: str(now)}
         if span == ALL_TIME:
-            summary |= marks_of_only(lake.describe(source.table), source, intake.digests, format)
+            summary |= marks_for_replace_all(
+                lake.describe(source.table), source, intake.digests, format
+            )
         result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
     report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
         *day_remarks,
-        *(() if source.has_facts else losses(source.table, old_days, new_days)),
-        *(erased_values(source.table, old_values, new_values, missing) if new_days else ()),
-        *_elsewhere(source, screen.counts["elsewhere"]),
+        *(() if source.has_facts else row_loss_remarks(source.table, old_days, new_days)),
+        *(erased_value_remarks(source.table, old_values, new_values, missing) if new_days else ()),
+        *_outside_duplicate_remarks(source, screen.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
 
 
-def _lacking_columns(lake: Lake, intake: Intake) -> list[str]:
+def _missing_columns(lake: Lake, intake: IngestPlan) -> list[str]:
     """Returns the table's columns that are missing from the source or from any file."""
     source = intake.source
     omitted = [
@@ -629,7 +644,7 @@ def _lacking_columns(lake: Lake, intake: Intake) -> list[str]:
     return [*undeclared_columns(lake.describe(source.table), source), *omitted]
 
 
-def within(source: Source, span: Range) -> list[Condition]:
+def range_conditions(source: Source, span: TimeRange) -> list[Condition]:
     """The conditions for the rows whose event time is in a range."""
     if span == ALL_TIME:
         return []
@@ -637,7 +652,7 @@ def within(source: Source, span: Range) -> list[Condition]:
     return [Condition(source.event_time, ">=", start), Condition(source.event_time, "<", end)]
 
 
-def _elsewhere(source: Source, count: int) -> Iterator[str]:
+def _outside_duplicate_remarks(source: Source, count: int) -> Iterator[str]:
     if count:
         yield (
             f"{count:,} of the new rows have the same {', '.join(source.id_columns)} as a row "
@@ -646,8 +661,8 @@ def _elsewhere(source: Source, count: int) -> Iterator[str]:
         )
 
 
-def _within(
-    source: Source, span: Range, pieces: Iterator[pa.Table], remarks: Sequence[str]
+def _check_in_range(
+    source: Source, span: TimeRange, pieces: Iterator[pa.Table], remarks: Sequence[str]
 ) -> Iterator[pa.Table]:
     start, end = span
     for rows in pieces:

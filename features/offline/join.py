@@ -14,27 +14,27 @@ import pyarrow as pa
 
 from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import join_in_memory
-from tondo.features.definitions.joined import sources_behind
+from tondo.features.definitions.joined import upstream_sources
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, EventFiles, events_of, read_files
-from tondo.features.offline.exchange import Place
-from tondo.features.offline.join_work import Job
+from tondo.features.offline.exchange import ExchangePath
+from tondo.features.offline.join_work import JoinJob
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import check_output, scratch_at, scratch_beside, write_tables
-from tondo.features.offline.outside_events import conditions_for, copy_outside, span_of
+from tondo.features.offline.outside_events import conditions_for, copy_external_events, span_of
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_parts
 from tondo.features.offline.staged_join import Result, Runner, Work, bucket_count, staged_join
 from tondo.features.reading.arrow_files import row_count
 from tondo.features.reading.files import data_files
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import is_lake_table
 
 IN_MEMORY_ROWS = 500_000
 """The maximum number of events for an in-memory join. Larger joins run in stages."""
 MOST_SPINE = 1_000_000
 """The maximum number of spine rows for an in-memory join."""
-MOST_THREADS = 8
+MAX_THREADS = 8
 """The maximum number of concurrent tasks per process, which limits memory use."""
 
 
@@ -72,7 +72,9 @@ class Join(Protocol):
         ...
 
 
-def local_join(lake: Lake, progress: Advance | None = None, as_of: int | None = None) -> Join:
+def local_join(
+    lake: Lake, progress: ProgressCallback | None = None, as_of: int | None = None
+) -> Join:
     """Returns an in-process join over the current lake, or its state at ``as_of`` (UTC µs)."""
 
     def join(
@@ -91,12 +93,12 @@ def join_local(
     spine: pa.Table | str | Path,
     out: str | Path,
     *,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     **options: Any,
 ) -> JoinReport:
     """Joins a spine in this process, without Ray; the ``options`` are those of ``Join``."""
-    threads = min(pa.cpu_count(), MOST_THREADS)
-    run = in_this_process(progress, threads)
+    threads = min(pa.cpu_count(), MAX_THREADS)
+    run = thread_runner(progress, threads)
     return run_join(plan, lake, spine, Path(out), run, threads, **options)
 
 
@@ -123,14 +125,14 @@ def run_join(
     check_output(out)
     snapshot_ids = read_snapshots(plan, lake, snapshots)
     bad = BadValues()
-    with held(lake, snapshot_ids), ExitStack() as stack:
+    with pin_snapshots(lake, snapshot_ids), ExitStack() as stack:
 
-        def scratch() -> Place:
+        def scratch() -> ExchangePath:
             if exchange:
                 return stack.enter_context(scratch_at(exchange))
             return stack.enter_context(scratch_beside(out))
 
-        outside = copy_outside(
+        outside = copy_external_events(
             plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch
         )
         sources = files_of(plan, lake, snapshot_ids, outside)
@@ -152,7 +154,7 @@ def run_join(
             count = write_tables(out, (joined.slice(start, PART_ROWS) for start in starts))
         else:
             buckets = bucket_count(max(events, _spine_rows(spine)), workers)
-            job = Job(plan, time_column, inclusive, scratch(), buckets)
+            job = JoinJob(plan, time_column, inclusive, scratch(), buckets)
             count = staged_join(job, spine, sources, out, run, bad)
     return JoinReport(str(out), count, time.monotonic() - started, snapshot_ids, bad)
 
@@ -204,7 +206,7 @@ def read_snapshots(
 
     Raises NotFound for a missing table, with a hint to ingest it.
     """
-    sources = sources_behind(columns_read(plan))
+    sources = upstream_sources(columns_read(plan))
     if snapshots is not None:
         return {table: snapshots[table] for table in sources}
     return {table: events_of(source, lake).latest() for table, source in sources.items()}
@@ -215,12 +217,12 @@ def snapshots_as_of(plan: ServicePlan, lake: Lake, moment: int) -> dict[str, int
 
     Raises NotFound for a missing table or a snapshot that was removed.
     """
-    sources = sources_behind(columns_read(plan))
+    sources = upstream_sources(columns_read(plan))
     return {table: events_of(source, lake).as_of(moment) for table, source in sources.items()}
 
 
 @contextmanager
-def held(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
+def pin_snapshots(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
     """Prevents the given snapshots from expiring while the context is open."""
     with ExitStack() as readers:
         for table, snapshot in snapshots.items():
@@ -252,7 +254,7 @@ def files_of(
 
 def rows_to_join(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:
     """Counts the spine rows and lake events that a join reads."""
-    tables = sources_behind(columns_read(plan)).keys() & {*lake.tables()}
+    tables = upstream_sources(columns_read(plan)).keys() & {*lake.tables()}
     return _spine_rows(spine) + sum(lake.describe(table).rows for table in tables)
 
 
@@ -263,7 +265,9 @@ def _spine_rows(spine: pa.Table | str | Path) -> int:
     return sum(row_count(file) for file in data_files([spine]))
 
 
-def in_this_process(progress: Advance | None = None, threads: int = 1, job: str = "join") -> Runner:
+def thread_runner(
+    progress: ProgressCallback | None = None, threads: int = 1, job: str = "join"
+) -> Runner:
     """Returns a runner that uses threads, since NumPy and Arrow release the GIL."""
 
     def run(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:

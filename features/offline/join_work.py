@@ -16,23 +16,29 @@ from tondo.features.batch.queries import numbers_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.buckets import bucket_of
-from tondo.features.offline.events import EventFile, each_file, read_files
-from tondo.features.offline.exchange import Place, open_place, read_place, write_parts, write_split
+from tondo.features.offline.events import EventFile, iter_file_tables, read_files
+from tondo.features.offline.exchange import (
+    ExchangePath,
+    open_partition,
+    read_partition,
+    write_parts,
+    write_split,
+)
 from tondo.features.values.dtypes import as_dtype, to_arrow
 from tondo.features.values.windows import hop_of, window_start
 
-_MOST_GROUPS = 8
+_MAX_GROUPS = 8
 """The maximum number of tasks for unwindowed features. Each task sorts all events."""
 
 
 @dataclass(frozen=True, slots=True)
-class Job:
+class JoinJob:
     """The settings common to a join's tasks. ``folder`` is their shared scratch space."""
 
     plan: ServicePlan
     time_column: str
     inclusive: bool
-    folder: Place
+    folder: ExchangePath
     buckets: int
 
     @property
@@ -70,7 +76,7 @@ class EventChunk:
 
 
 @dataclass(frozen=True, slots=True)
-class Share:
+class BucketSlice:
     """The part of an oversized bucket that one task computes.
 
     It covers some features, for the rows with a query time in ``[start, end)``, UTC µs; None is
@@ -92,7 +98,7 @@ class BucketRange:
     files that stage 1 wrote.
     """
 
-    job: Job
+    job: JoinJob
     index: int
     bucket: int
     parts: range
@@ -100,7 +106,7 @@ class BucketRange:
     files: tuple[EventFile, ...]
     repeated: tuple[str, ...]
     exchanged: tuple[str, ...]
-    share: Share | None = None
+    share: BucketSlice | None = None
 
     @property
     def view(self) -> ViewPlan:
@@ -132,7 +138,7 @@ def cut_times(work: BucketRange, max_rows: int) -> list[int]:
     return np.unique(np.partition(times, indices)[indices]).tolist() if len(indices) else []
 
 
-def divided(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
+def split_task(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
     """Splits an oversized task into smaller tasks.
 
     The rows of one key cannot be split by hash. Windowed features are therefore divided by query
@@ -143,11 +149,11 @@ def divided(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
     view = work.view
     windowed = tuple(name for name in view.features if _is_windowed(view, name))
     unwindowed = [name for name in view.features if name not in windowed]
-    size = max(1, -(-len(unwindowed) // _MOST_GROUPS))
+    size = max(1, -(-len(unwindowed) // _MAX_GROUPS))
     groups = [tuple(unwindowed[i : i + size]) for i in range(0, len(unwindowed), size)]
     spans = list(itertools.pairwise([None, *cuts, None])) if windowed else []
     shares = [(windowed, *span) for span in spans] + [(group, None, None) for group in groups]
-    return [replace(work, share=Share(i, *share)) for i, share in enumerate(shares)]
+    return [replace(work, share=BucketSlice(i, *share)) for i, share in enumerate(shares)]
 
 
 def _is_windowed(view: ViewPlan, feature: str) -> bool:
@@ -155,7 +161,7 @@ def _is_windowed(view: ViewPlan, feature: str) -> bool:
     return all(part.window is not None for part in feature_plan.aggregations.values())
 
 
-def events_of(work: BucketRange) -> pa.Table:
+def read_task_events(work: BucketRange) -> pa.Table:
     """The events that a task needs."""
     view, source, share = work.view, work.view.view.source, work.share
     if not (work.files or work.exchanged):
@@ -165,7 +171,9 @@ def events_of(work: BucketRange) -> pa.Table:
     if share is None:
         return pa.concat_tables(pieces)
     start = None if share.start is None else _window_start(view, share.start)
-    return pa.concat_tables(between(piece, source.event_time, start, share.end) for piece in pieces)
+    return pa.concat_tables(
+        filter_time_range(piece, source.event_time, start, share.end) for piece in pieces
+    )
 
 
 def _window_start(view: ViewPlan, time: int) -> int:
@@ -175,7 +183,7 @@ def _window_start(view: ViewPlan, time: int) -> int:
     return min(starts, default=time)
 
 
-def between(rows: pa.Table, column: str, start: int | None, end: int | None) -> pa.Table:
+def filter_time_range(rows: pa.Table, column: str, start: int | None, end: int | None) -> pa.Table:
     """The rows whose time, UTC µs, is in ``[start, end)``; a null time counts as 0."""
     if start is None and end is None:
         return rows
@@ -190,9 +198,9 @@ def between(rows: pa.Table, column: str, start: int | None, end: int | None) -> 
 
 def _pieces(work: BucketRange, columns: Sequence[str]) -> Iterator[pa.Table]:
     """Reads the given columns of a bucket's events, one file at a time."""
-    yield from each_file(work.files, work.view.view.source, columns, work.repeated)
+    yield from iter_file_tables(work.files, work.view.view.source, columns, work.repeated)
     for path in work.exchanged:
-        yield open_place(path, work.bucket).select(columns)
+        yield open_partition(path, work.bucket).select(columns)
 
 
 _ROW, _ID = "__row", "__id"
@@ -250,7 +258,7 @@ def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArra
 
 def find_repeated(work: IdBucket) -> int:
     """Writes the numbers of one bucket's repeated rows; returns how many there are."""
-    events = read_place(work.chunks, work.bucket)
+    events = read_partition(work.chunks, work.bucket)
     repeated = repeated_ids(events, work.source)
     if repeated is None:
         return 0

@@ -25,8 +25,8 @@ from tondo.features.offline.join import (
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import scratch_beside
 from tondo.features.offline.spine import PART_ROWS
-from tondo.features.outside.table import OutsideTable
-from tondo.features.system.lake_files import ahead
+from tondo.features.outside.table import ExternalTable
+from tondo.features.system.lake_files import prefetch_map
 
 _THREADS = 2
 FEW_EVENTS = 1_000_000
@@ -41,7 +41,7 @@ class JoinedEvents:
 
     def __init__(
         self,
-        table: LakeEvents | OutsideTable,
+        table: LakeEvents | ExternalTable,
         source: Source,
         lake: Lake,
         snapshots: Mapping[str, int] | None = None,
@@ -68,7 +68,7 @@ class JoinedEvents:
         base_columns = [name for name in columns if name not in self._source.joined]
         required = [*dict.fromkeys([*base_columns, *plan.key_columns, time_column])]
         snapshots = read_snapshots(plan, self._lake, self._snapshots)
-        join = _piece_by_piece if _has_few_events(plan, self._lake) else _in_stages
+        join = _join_each_batch if _has_few_events(plan, self._lake) else _join_staged
         pieces = self._table.pieces(snapshot, required, where)
         for rows in join(plan, self._lake, snapshots, pieces, time_column):
             yield rows.select(columns)
@@ -88,7 +88,7 @@ def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
     return not is_outside and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
 
 
-def _piece_by_piece(
+def _join_each_batch(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],
@@ -100,10 +100,12 @@ def _piece_by_piece(
         name: events_of(source, lake).scan(snapshots[source.table], columns)
         for name, (source, columns) in columns_read(plan).items()
     }
-    return ahead(lambda rows: join_in_memory(plan, events, rows, time_column), pieces, _THREADS)
+    return prefetch_map(
+        lambda rows: join_in_memory(plan, events, rows, time_column), pieces, _THREADS
+    )
 
 
-def _in_stages(
+def _join_staged(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],

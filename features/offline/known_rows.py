@@ -21,9 +21,9 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import in_time, micros, typed_columns
+from tondo.features.algebra.view import micros, on_time_events, typed_columns
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import EventFile, grouped, read_files
+from tondo.features.offline.events import EventFile, group_files, read_files
 from tondo.features.offline.lake import OFFSET, Lake
 
 Ints = npt.NDArray[np.int64]
@@ -31,7 +31,7 @@ Mask = npt.NDArray[np.bool_]
 Filter = Callable[[pa.Table], pa.Table]
 _READ_ROWS = 500_000
 """The number of rows to read at once; a single file may have more."""
-_FEW_ROWS = 50_000
+_MAX_SEARCH_ROWS = 50_000
 """Up to this many ids are looked up directly, instead of hashing all stored ids."""
 
 
@@ -43,7 +43,7 @@ class KnownRows:
     another ``available_at``.
     """
 
-    def __init__(self, table: _Table, again: bool = False) -> None:
+    def __init__(self, table: _TableSnapshot, again: bool = False) -> None:
         source = table.source
         self.count = self.redelivered = 0
         self._table, self._source, self._again = table, source, again
@@ -115,7 +115,7 @@ class KnownRows:
         return is_equal
 
 
-def complete(rows: pa.Table, columns: Sequence[str]) -> Mask:
+def non_null_mask(rows: pa.Table, columns: Sequence[str]) -> Mask:
     """Returns a mask of the rows that have no null in ``columns``."""
     masks = [rows.column(name).is_valid().to_numpy() for name in columns]
     return np.asarray(np.logical_and.reduce(masks), dtype=bool)
@@ -130,7 +130,7 @@ def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[Know
 
 
 @dataclass(frozen=True)
-class _Table:
+class _TableSnapshot:
     """A snapshot of a source's table, with the range of event times of each data file.
 
     A lake without files is treated as one file.
@@ -149,14 +149,16 @@ class _Table:
         """Whether rows may have come from a stream."""
         return self.source.stream is not None
 
-    def at_times_of(self, rows: pa.Table) -> Ints:
+    def files_for_times(self, rows: pa.Table) -> Ints:
         """Returns the indices of files whose time range contains any row's event time."""
-        return _covering(self.lower, self.upper, micros(rows.column(self.source.event_time)))
+        return _ranges_containing(
+            self.lower, self.upper, micros(rows.column(self.source.event_time))
+        )
 
-    def with_ids_of(self, rows: pa.Table) -> Ints:
+    def files_for_ids(self, rows: pa.Table) -> Ints:
         """Returns the indices of files that may contain any row's event id."""
         if self.source.event_time in self.id_columns:
-            return self.at_times_of(rows)
+            return self.files_for_times(rows)
         files = np.arange(len(self.lower))
         for name, (lower, upper) in self._id_ranges.items():
             values = rows.column(name).drop_null()
@@ -170,7 +172,7 @@ class _Table:
                 ]
                 near = np.flatnonzero(overlaps)
             else:
-                near = _covering(lower, upper, values.cast(pa.int64()).to_numpy())
+                near = _ranges_containing(lower, upper, values.cast(pa.int64()).to_numpy())
             files = np.intersect1d(files, near)
         return files
 
@@ -196,11 +198,11 @@ class _Table:
         if not self.files:
             yield self.lake.scan(self.source.table, columns=columns, snapshot=self.snapshot)
             return
-        for group in grouped([self.files[number] for number in files], _READ_ROWS):
+        for group in group_files([self.files[number] for number in files], _READ_ROWS):
             yield read_files(group, self.source, columns)
 
 
-def _covering(lower: Ints, upper: Ints, values: Ints) -> Ints:
+def _ranges_containing(lower: Ints, upper: Ints, values: Ints) -> Ints:
     """Returns the indices of the ranges that contain any of the values."""
     if not len(values):
         return np.zeros(0, dtype=np.int64)
@@ -212,7 +214,7 @@ def _covering(lower: Ints, upper: Ints, values: Ints) -> Ints:
     return near[first < np.searchsorted(ordered, upper[near], side="right")]
 
 
-def _table(lake: Lake, source: Source, snapshot: int) -> _Table:
+def _table(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
     files, ranges = [], []
     if snapshot and hasattr(lake, "ranges"):
         for file, *span in lake.ranges(source.table, source.event_time, snapshot=snapshot):
@@ -221,7 +223,7 @@ def _table(lake: Lake, source: Source, snapshot: int) -> _Table:
     elif snapshot:
         ranges.append([-(1 << 63), (1 << 63) - 1])
     lower, upper = np.array(ranges, np.int64).reshape(-1, 2).T
-    return _Table(lake, source, source.id_columns, snapshot, files, lower, upper)
+    return _TableSnapshot(lake, source, source.id_columns, snapshot, files, lower, upper)
 
 
 class _SeenRows:
@@ -231,7 +233,7 @@ class _SeenRows:
     a collision only costs time.
     """
 
-    def __init__(self, table: _Table, columns: Sequence[str], halves: int = 2) -> None:
+    def __init__(self, table: _TableSnapshot, columns: Sequence[str], halves: int = 2) -> None:
         self._table = table
         self._columns = columns
         self._read: set[int] = set()
@@ -250,7 +252,7 @@ class _SeenRows:
         return positions
 
     def _files_for(self, rows: pa.Table) -> Ints:
-        return self._table.at_times_of(rows)
+        return self._table.files_for_times(rows)
 
     def _read_stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
         return self._table.read(files, self._columns)
@@ -268,7 +270,7 @@ class _SeenRows:
 class _SeenIds(_SeenRows):
     """The event ids of the stored rows that are not late and that a filter keeps."""
 
-    def __init__(self, table: _Table, keep: Filter) -> None:
+    def __init__(self, table: _TableSnapshot, keep: Filter) -> None:
         super().__init__(table, table.id_columns)
         self._keep = keep
         self._is_first_call = True
@@ -276,11 +278,11 @@ class _SeenIds(_SeenRows):
     def has(self, rows: pa.Table) -> Mask:
         """Returns a mask of the rows whose id is stored. Ids with a null never match."""
         # Most loads are one small piece. For more pieces, it is faster to hash stored ids once.
-        is_small = self._is_first_call and rows.num_rows <= _FEW_ROWS
+        is_small = self._is_first_call and rows.num_rows <= _MAX_SEARCH_ROWS
         self._is_first_call = False
         is_known = np.zeros(rows.num_rows, dtype=bool)
         is_known[self._search(rows) if is_small else self.positions(rows)] = True
-        return is_known & complete(rows, self._columns)
+        return is_known & non_null_mask(rows, self._columns)
 
     def _search(self, rows: pa.Table) -> Ints:
         """Returns the positions of rows with a stored id, hashing only candidate matches."""
@@ -301,12 +303,14 @@ class _SeenIds(_SeenRows):
         return np.flatnonzero([digest in matches for digest in new])
 
     def _files_for(self, rows: pa.Table) -> Ints:
-        return self._table.with_ids_of(rows)
+        return self._table.files_for_ids(rows)
 
     def _read_stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
         source = self._table.source
         columns = dict.fromkeys([*self._columns, source.event_time, source.available_at, OFFSET])
-        return (self._keep(in_time(rows, source)) for rows in self._table.read(files, [*columns]))
+        return (
+            self._keep(on_time_events(rows, source)) for rows in self._table.read(files, [*columns])
+        )
 
 
 Numbers = npt.NDArray[np.uint64]
@@ -332,7 +336,7 @@ class NumberSet:
         if not len(run):
             return
         while self._runs and len(self._runs[-1]) <= len(run):
-            run = self._merged(self._runs.pop(), run)
+            run = self._merge(self._runs.pop(), run)
         self._runs.append(run)
 
     def has(self, numbers: Numbers) -> npt.NDArray[np.bool_]:
@@ -345,7 +349,7 @@ class NumberSet:
             are_known[order] |= run[np.minimum(positions, len(run) - 1)] == ordered
         return are_known
 
-    def _merged(self, a: Numbers, b: Numbers) -> Numbers:
+    def _merge(self, a: Numbers, b: Numbers) -> Numbers:
         """Merges two runs, part by part if they are large."""
         parts = 1 + (len(a) + len(b)) // IN_MEMORY
         if parts == 1:
@@ -381,17 +385,17 @@ def row_digests(columns: Sequence[pa.Array]) -> Words:
     """
     digests = np.zeros((2, len(columns[0])), dtype=np.uint64)
     for column in columns:
-        digests = _mixed(digests ^ _hashes(column))
+        digests = _mix(digests ^ _hashes(column))
     return digests
 
 
 def _hashes(values: pa.Array) -> Words:
     if pa.types.is_string(values.type):
-        hashes = _of_texts(values)
+        hashes = _hash_strings(values)
     elif pa.types.is_list(values.type):
-        hashes = _of_lists(values)
+        hashes = _hash_lists(values)
     else:
-        hashes = _mixed(_SEEDS ^ _words(values))
+        hashes = _mix(_SEEDS ^ _words(values))
     if values.null_count:
         hashes[:, values.is_null().to_numpy(zero_copy_only=False)] = _NULL
     return hashes
@@ -406,7 +410,7 @@ def _words(values: pa.Array) -> Words:
     return np.asarray(integers.view(np.uint64))
 
 
-def _of_texts(texts: pa.Array) -> Words:
+def _hash_strings(texts: pa.Array) -> Words:
     _, offsets, content = texts.buffers()
     ends = np.frombuffer(offsets, dtype=np.int32)[texts.offset :][: len(texts) + 1]
     starts, lengths = ends[:-1].astype(np.int64) - ends[0], np.diff(ends).astype(np.int64)
@@ -418,25 +422,25 @@ def _of_texts(texts: pa.Array) -> Words:
         left = np.minimum(lengths[rows] - _WORD * index, _WORD)
         return np.asarray(words[starts[rows] + _WORD * index] & _FIRST_BYTES[left])
 
-    return _of_runs(lengths, -(-lengths // _WORD), word)
+    return _hash_sequences(lengths, -(-lengths // _WORD), word)
 
 
-def _of_lists(lists: pa.Array) -> Words:
+def _hash_lists(lists: pa.Array) -> Words:
     starts = lists.offsets.to_numpy().astype(np.int64)
     elements, lengths = _hashes(lists.values), np.diff(starts)
-    return _of_runs(lengths, lengths, lambda rows, index: elements[:, starts[rows] + index])
+    return _hash_sequences(lengths, lengths, lambda rows, index: elements[:, starts[rows] + index])
 
 
-def _of_runs(lengths: Ints, words: Ints, word: Callable[[Ints, int], Words]) -> Words:
+def _hash_sequences(lengths: Ints, words: Ints, word: Callable[[Ints, int], Words]) -> Words:
     """Hashes multi-word values. ``word`` returns the rows' words at an index."""
-    hashes = _mixed(_SEEDS ^ lengths.astype(np.uint64))
+    hashes = _mix(_SEEDS ^ lengths.astype(np.uint64))
     for index in range(int(words.max(initial=0))):
         rows = np.flatnonzero(words > index)
-        hashes[:, rows] = _mixed(hashes[:, rows] ^ word(rows, index))
+        hashes[:, rows] = _mix(hashes[:, rows] ^ word(rows, index))
     return hashes
 
 
-def _mixed(words: Words) -> Words:
+def _mix(words: Words) -> Words:
     """Applies MurmurHash3's finalizer, which is a bijection."""
     for multiplier in (0xFF51AFD7ED558CCD, 0xC4CEB9FE1A85EC53):
         words = (words ^ (words >> np.uint64(33))) * np.uint64(multiplier)

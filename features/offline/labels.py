@@ -103,7 +103,7 @@ def _value(label: Label, inclusive: bool) -> Aggregation:
     return value if label.where is None else value.where(label.where)
 
 
-def write_labelled(
+def write_labeled_spine(
     plan: ServicePlan,
     label: Label,
     spine: pa.Table | str | Path,

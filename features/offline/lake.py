@@ -17,7 +17,7 @@ from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.values.naming import did_you_mean
 
-CONTENT = "sha256:"
+FILE_DIGEST_PREFIX = "sha256:"
 """The prefix of file digests. These are kept forever, others only as long as their snapshot."""
 
 
@@ -47,7 +47,7 @@ class Snapshot:
 
 
 @dataclass(frozen=True, slots=True)
-class Past:
+class ExpiredSnapshots:
     """A table's record of its expired snapshots.
 
     ``begun`` is the time of the first snapshot. ``until`` has the end time, by id, of each kept
@@ -61,18 +61,18 @@ class Past:
 
     def after(
         self, snapshots: Sequence[Snapshot], gone: Collection[int], digests: Iterable[str]
-    ) -> Past:
+    ) -> ExpiredSnapshots:
         """Returns the updated record after the ``gone`` snapshots, with ``digests``, expire."""
         retained = [snapshot for snapshot in snapshots if snapshot.id not in gone]
         ends = (*(snapshot.at for snapshot in retained[1:]), None)
-        return Past(
+        return ExpiredSnapshots(
             begun=snapshots[0].at if self.begun is None else self.begun,
             until={
                 snapshot.id: snapshot.until
                 for snapshot, end in zip(retained, ends, strict=False)
                 if snapshot.until not in (None, end)
             },
-            digests=self.digests | {d for d in digests if d.startswith(CONTENT)},
+            digests=self.digests | {d for d in digests if d.startswith(FILE_DIGEST_PREFIX)},
         )
 
 
@@ -88,7 +88,7 @@ class History:
     begun: int | None = None
 
     @classmethod
-    def of(cls, table: str, snapshots: Sequence[Snapshot], past: Past) -> History:
+    def of(cls, table: str, snapshots: Sequence[Snapshot], past: ExpiredSnapshots) -> History:
         """Builds the history, filling in each snapshot's ``until`` time."""
         ends = (*(snapshot.at for snapshot in snapshots[1:]), None)
         entries = tuple(
@@ -118,7 +118,7 @@ class History:
 
 DIGEST = "tondo.digest"
 """The summary key for the digest of the data that a snapshot added."""
-MARK = "tondo.mark."
+MARK_PREFIX = "tondo.mark."
 """The prefix of summary keys that are copied into every later snapshot until they are set again."""
 AT, KIND = "tondo.at", "tondo.kind"
 """The summary keys for the time of a commit (UTC µs) and for what it did."""
@@ -254,7 +254,7 @@ class Condition:
 
 
 @dataclass(frozen=True, slots=True)
-class Erased:
+class EraseResult:
     """The result of an erasure: rows removed, files read, files removed or replaced, and bytes."""
 
     rows: int = 0
@@ -311,7 +311,7 @@ class Lake(Protocol):
 
     def erase(
         self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
-    ) -> Erased:
+    ) -> EraseResult:
         """Removes rows from every snapshot, as if they had never been appended.
 
         ``matches`` is called with tables of these columns. Snapshots keep their ids, other rows
@@ -377,7 +377,7 @@ def digests_of(summary: Mapping[str, str]) -> list[str]:
     return summary.get(DIGEST, "").split()
 
 
-def refuse_repeated(name: str, digests: Collection[str], digest: str) -> None:
+def check_digest_is_new(name: str, digests: Collection[str], digest: str) -> None:
     """Raises Conflict for data that the table already has."""
     for part in digest.split():
         if part in digests:
@@ -388,7 +388,7 @@ def next_summary(
     before: Mapping[str, str], summary: Mapping[str, str] | None, digest: str, now: int
 ) -> dict[str, str]:
     """Builds a new snapshot's summary, carrying over the marks in ``before``."""
-    marks = {key: value for key, value in before.items() if key.startswith(MARK)}
+    marks = {key: value for key, value in before.items() if key.startswith(MARK_PREFIX)}
     at = max(now, int(before.get(AT, 0)))
     return marks | dict(summary or {}) | {AT: str(at)} | ({DIGEST: digest} if digest else {})
 
@@ -404,17 +404,17 @@ _OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
 }
 
 
-def matching(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
+def filter_rows(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
     """The rows for which every condition is true; null counts as false."""
     for condition in where:
         table = table.filter(expression(condition, table.schema.field(condition.column).type))
     return table
 
 
-def others(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
+def exclude_rows(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
     """Returns the rows that do not match all conditions, preserving their order."""
     rows = pa.array(np.arange(table.num_rows))
-    matches = matching(table.append_column("__row", rows), where).column("__row")
+    matches = filter_rows(table.append_column("__row", rows), where).column("__row")
     return table.filter(pc.invert(pc.is_in(rows, matches)))
 
 

@@ -15,7 +15,7 @@ CATALOG = "catalog.db"
 
 
 @dataclass(frozen=True, slots=True)
-class LakePlace:
+class LakeLocation:
     """The locations of a lake's tables, catalog and locks.
 
     By default, all are in ``folder``. If ``storage`` (an object storage URL) is set, the tables are
@@ -28,9 +28,9 @@ class LakePlace:
     database: str = ""
 
     @classmethod
-    def of(cls, place: str | Path | LakePlace) -> LakePlace:
+    def of(cls, place: str | Path | LakeLocation) -> LakeLocation:
         """Converts a folder path to a lake location, or returns a location unchanged."""
-        return place if isinstance(place, LakePlace) else cls(Path(place).absolute())
+        return place if isinstance(place, LakeLocation) else cls(Path(place).absolute())
 
     @property
     def tables(self) -> str:
@@ -38,26 +38,26 @@ class LakePlace:
         return self.storage.rstrip("/") or f"file://{self.folder}"
 
 
-def former_places(lake: LakePlace) -> set[str]:
+def previous_locations(lake: LakeLocation) -> set[str]:
     """The locations that the tables had before they were moved, from the SQLite catalog."""
     if lake.database or not (lake.folder / CATALOG).exists():
         return set()
     with closing(sqlite3.connect(lake.folder / CATALOG, timeout=30)) as catalog:
         try:
             query = "SELECT metadata_location FROM iceberg_tables"
-            return former_of(lake, [location for (location,) in catalog.execute(query)])
+            return previous_locations_in(lake, [location for (location,) in catalog.execute(query)])
         except sqlite3.OperationalError as error:
             if "no such table" in str(error):  # another process is creating it
                 return set()
             raise
 
 
-def former_of(lake: LakePlace, recorded: Iterable[str]) -> set[str]:
+def previous_locations_in(lake: LakeLocation, recorded: Iterable[str]) -> set[str]:
     """The former locations of tables whose recorded metadata files are not where the lake is."""
-    return {former for location in recorded if (former := former_place(lake, location))}
+    return {former for location in recorded if (former := previous_location(lake, location))}
 
 
-def former_place(lake: LakePlace, recorded: str) -> str | None:
+def previous_location(lake: LakeLocation, recorded: str) -> str | None:
     """Derives the lake's previous location from a table's recorded metadata path.
 
     Returns None if the table is missing from the current location, or if both paths refer to the
@@ -67,7 +67,7 @@ def former_place(lake: LakePlace, recorded: str) -> str | None:
         return None
     former, *table = recorded.rsplit("/", 4)[:3]
     is_present = _exists("/".join([lake.tables, *table]))
-    return former if is_present and not _same(former, lake.tables) else None
+    return former if is_present and not _is_same_folder(former, lake.tables) else None
 
 
 def _exists(folder: str) -> bool:
@@ -81,7 +81,7 @@ def _exists(folder: str) -> bool:
     return bool(files.get_file_info(path).type != FileType.NotFound)
 
 
-def _same(left: str, right: str) -> bool:
+def _is_same_folder(left: str, right: str) -> bool:
     try:
         return Path(left.removeprefix("file://")).samefile(right.removeprefix("file://"))
     except OSError:

@@ -11,20 +11,20 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.fact_rows import fact_id
-from tondo.features.algebra.view import counting, in_time, late, typed_columns
+from tondo.features.algebra.view import late, on_time_events, typed_columns, valid_events
 from tondo.features.definitions.facts import HELD_SINCE
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
-from tondo.features.offline.events import grouped
+from tondo.features.offline.events import group_files
 from tondo.features.offline.key_spellings import key_spelling_remarks
-from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
+from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, non_null_mask, row_digests
 from tondo.features.offline.lake import Condition, Lake
 
-Reader = Callable[[Sequence[str]], Iterable[pa.Table]]
+LoadReader = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Reads the given columns of a load in batches. May be called several times."""
 _READ_ROWS = 500_000
-_SHOWN = 5
+_MAX_COLUMNS_SHOWN = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Conflicts:
 
 def added_rows(
     lake: Lake, table: str, before: int | None, after: int, where: Sequence[Condition] = ()
-) -> Reader:
+) -> LoadReader:
     """Returns a reader for the files added between snapshots ``before`` and ``after``."""
     iceberg: Any = lake
     old = (
@@ -48,25 +48,25 @@ def added_rows(
     ]
 
     def read(columns: Sequence[str]) -> Iterator[pa.Table]:
-        for files in grouped(new, _READ_ROWS) if new else ():
+        for files in group_files(new, _READ_ROWS) if new else ():
             yield iceberg.read(table, files, columns=columns, where=where)
 
     return read
 
 
-def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+def review(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
     """Remarks on the rows of a load that are late, lack a key, or contradict each other."""
     yield from late_remarks(read, source)
     for keys in dict.fromkeys(view.entity.keys for view in views):
         if {*keys} <= source.columns.keys():
-            count = sum(int((~complete(rows, keys)).sum()) for rows in read(keys))
+            count = sum(int((~non_null_mask(rows, keys)).sum()) for rows in read(keys))
             if count:
                 yield f"features do not count {rows_text(count)} without {' or '.join(keys)}"
     yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
         timely = partial(read_in_time, read, source)
         yield from conflict_remark(
-            conflicts_in(timely, source, source.id_columns),
+            find_conflicts(timely, source, source.id_columns),
             source.id_columns,
             "the first to become available counts, and ties go to the row with the smallest "
             "values. To choose another, load the corrected rows with --replace",
@@ -76,7 +76,7 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
 
 
 def key_remarks(
-    read: Reader, source: Source, views: Sequence[FeatureView], where: str
+    read: LoadReader, source: Source, views: Sequence[FeatureView], where: str
 ) -> Iterator[str]:
     """Reports suspiciously formatted string keys and ids."""
     keys = dict.fromkeys([*source.id_columns, *(key for v in views for key in v.entity.keys)])
@@ -84,7 +84,7 @@ def key_remarks(
         yield from key_spelling_remarks((rows.select(texts) for rows in read(texts)), where)
 
 
-def late_remarks(read: Reader, source: Source) -> Iterator[str]:
+def late_remarks(read: LoadReader, source: Source) -> Iterator[str]:
     """A remark on the rows that the source's ``lateness`` excludes."""
     if source.lateness is None or source.event_time == source.available_at:
         return
@@ -96,7 +96,7 @@ def late_remarks(read: Reader, source: Source) -> Iterator[str]:
         )
 
 
-def tie_remarks(read: Reader, source: Source, view: FeatureView) -> Iterator[str]:
+def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[str]:
     """A remark if first() or last() of several columns have to choose between simultaneous rows.
 
     Each then takes its own extreme value, so that together they may describe no single row.
@@ -111,43 +111,45 @@ def tie_remarks(read: Reader, source: Source, view: FeatureView) -> Iterator[str
     extra = [*dict.fromkeys([*source.id_columns, *order])]
 
     def read_valid(columns: Sequence[str]) -> Iterator[pa.Table]:
-        return (counting(rows, source) for rows in read([*dict.fromkeys([*columns, *extra])]))
+        return (valid_events(rows, source) for rows in read([*dict.fromkeys([*columns, *extra])]))
 
-    tied = conflicts_in(read_valid, source, names, compared)
+    tied = find_conflicts(read_valid, source, names, compared)
     if len(tied.columns) > 1:
         yield (
             f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
-            f"{', '.join(tied.columns[:_SHOWN])}, so first() and last() in {view.name} may take "
+            f"{', '.join(tied.columns[:_MAX_COLUMNS_SHOWN])}, so first() and last() in "
+            f"{view.name} may take "
             "their values from different rows. Name a column that orders them: sequence= in the "
             "source"
         )
 
 
-def review_facts(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
     """Remarks on keys for which one load of facts has different rows."""
     for names in dict.fromkeys(filter(None, map(fact_id, views))):
         if {*names} <= source.columns.keys():
             yield from conflict_remark(
-                conflicts_in(read, source, names),
+                find_conflicts(read, source, names),
                 [name for name in names if name != HELD_SINCE],
                 "features use the one with the largest values. To choose another, load a file "
                 "with one row for each key",
             )
 
 
-def read_in_time(read: Reader, source: Source, columns: Sequence[str]) -> Iterator[pa.Table]:
+def read_in_time(read: LoadReader, source: Source, columns: Sequence[str]) -> Iterator[pa.Table]:
     """Reads ``columns`` and the time columns, skipping malformed and late rows."""
     times = (source.event_time, source.available_at)
-    return (in_time(rows, source) for rows in read([*dict.fromkeys([*columns, *times])]))
+    return (on_time_events(rows, source) for rows in read([*dict.fromkeys([*columns, *times])]))
 
 
 def conflict_remark(result: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
     """Reports any conflicts. Omits row values, because erasure does not cover remarks."""
     if result.ids:
-        more = ", …" if len(result.columns) > _SHOWN else ""
+        more = ", …" if len(result.columns) > _MAX_COLUMNS_SHOWN else ""
         values = "1 value" if result.ids == 1 else f"{result.ids:,} values"
         yield (
-            f"rows with the same {', '.join(names)} differ in {', '.join(result.columns[:_SHOWN])}"
+            f"rows with the same {', '.join(names)} differ in "
+            f"{', '.join(result.columns[:_MAX_COLUMNS_SHOWN])}"
             f"{more} (duplicates of {values} in one load). Only one whole row is used: {outcome}"
         )
 
@@ -157,8 +159,8 @@ def rows_text(count: int) -> str:
     return f"{count:,} row{'s' * (count != 1)}"
 
 
-def conflicts_in(
-    read: Reader, source: Source, names: Sequence[str], compared: Sequence[str] = ()
+def find_conflicts(
+    read: LoadReader, source: Source, names: Sequence[str], compared: Sequence[str] = ()
 ) -> Conflicts:
     """Finds rows that match in ``names`` but differ in ``compared`` (default: all others).
 
@@ -166,7 +168,7 @@ def conflicts_in(
     """
     seen, repeated, has_repeats = NumberSet(), NumberSet(), False
     for rows in read(names):
-        ids = column_digests(rows.filter(pa.array(complete(rows, names))), source, names)
+        ids = column_digests(rows.filter(pa.array(non_null_mask(rows, names))), source, names)
         repeats = ids[~_add_new(seen, ids)]
         repeated.add(repeats)
         has_repeats |= bool(len(repeats))

@@ -9,23 +9,30 @@ from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.lake import CONTENT, MARK, OFFSET, PARTITION, Lake, TableInfo
+from tondo.features.offline.lake import (
+    FILE_DIGEST_PREFIX,
+    MARK_PREFIX,
+    OFFSET,
+    PARTITION,
+    Lake,
+    TableInfo,
+)
 from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.reading.format import Format
 
-_SUPERSEDED = f"{MARK}superseded"
+_SUPERSEDED = f"{MARK_PREFIX}superseded"
 """The summary key for the files that a table had before all its rows were replaced."""
-_PREFIX = slice(len(CONTENT), len(CONTENT) + 16)
+_PREFIX = slice(len(FILE_DIGEST_PREFIX), len(FILE_DIGEST_PREFIX) + 16)
 """The part of a digest stored under ``_SUPERSEDED``. Every later snapshot repeats it."""
-_FORMATS = f"{MARK}formats"
+_FORMATS = f"{MARK_PREFIX}formats"
 """The summary key for digests of the reading options that the stored rows were loaded with."""
-_UNFILLED = f"{MARK}unfilled"
+_UNFILLED = f"{MARK_PREFIX}unfilled"
 """The summary key for the table's columns that the source of some load did not have."""
-_GOING_BACK = "these files were loaded before, and their values now replace those of later loads"
+_REVERT_REMARK = "these files were loaded before, and their values now replace those of later loads"
 
 
 @dataclass(frozen=True, slots=True)
-class Skipped:
+class SkippedFiles:
     """The digests of the files to skip, and warnings if the table may differ from them."""
 
     digests: frozenset[str] = frozenset()
@@ -40,7 +47,7 @@ def files_to_skip(
     format: Format,
     *,
     has_folder: bool,
-) -> Skipped:
+) -> SkippedFiles:
     """Finds the files that the table has already loaded, by digest.
 
     Facts can go back to an earlier state: if all files are from before the latest load, none is
@@ -50,12 +57,12 @@ def files_to_skip(
     digests = set(copies)
     loaded = file_digests(table.digests) & digests
     if not loaded:
-        return Skipped()
+        return SkippedFiles()
     snapshots = lake.history(source.table).snapshots
     loads = [(s.kind, files) for s in snapshots if (files := file_digests(s.digest.split()))]
     latest = loads[-1][1] if loads else frozenset()
     if source.has_facts and loaded == digests and not (has_folder or latest & digests):
-        return Skipped(remarks=(_GOING_BACK,))
+        return SkippedFiles(remarks=(_REVERT_REMARK,))
     intact, seen = set(loaded), set[str]()
     for kind, files in loads:
         # A correction that is among the files themselves is meant to override the older ones.
@@ -66,7 +73,7 @@ def files_to_skip(
     if source.has_facts:  # a new file may repeat an old one, because its values have returned
         intact -= {digest for digest in loaded - latest if copies[digest] > 1}
     is_intact = loaded <= intact & current_digests(table)
-    return Skipped(loaded, tuple(_remarks(table, source, format, is_intact=is_intact)))
+    return SkippedFiles(loaded, tuple(_remarks(table, source, format, is_intact=is_intact)))
 
 
 def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: bool) -> Iterator[str]:
@@ -89,14 +96,14 @@ def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: boo
         )
 
 
-def marks_after(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
+def marks_for_append(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
     """The summary entries for a load that adds to a table."""
     formats = {*table.summary.get(_FORMATS, "").split(), _format_digest(format)}
     unfilled = {*unfilled_columns(table), *undeclared_columns(table, source)}
     return {_FORMATS: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled)}
 
 
-def marks_of_only(
+def marks_for_replace_all(
     table: TableInfo, source: Source, digests: Iterable[str], format: Format
 ) -> dict[str, str]:
     """Returns the summary entries for a load that replaces all of a table's rows."""
@@ -128,7 +135,7 @@ def _format_digest(format: Format) -> str:
 
 def file_digests(digests: Iterable[str]) -> frozenset[str]:
     """Extracts the file digests from a table's recorded digests."""
-    return frozenset(d.partition("@")[0] for d in digests if d.startswith(CONTENT))
+    return frozenset(d.partition("@")[0] for d in digests if d.startswith(FILE_DIGEST_PREFIX))
 
 
 def current_digests(table: TableInfo) -> frozenset[str]:

@@ -18,24 +18,30 @@ from tondo.features.offline.lake import (
     KIND,
     ArrowRows,
     Condition,
-    Erased,
+    EraseResult,
+    ExpiredSnapshots,
     History,
     Matcher,
     OnStep,
-    Past,
     Snapshot,
     TableInfo,
     TableSpec,
+    check_digest_is_new,
     check_operators,
     digests_of,
-    matching,
+    exclude_rows,
+    filter_rows,
     next_summary,
-    others,
-    refuse_repeated,
     unknown_snapshot,
     unknown_table,
 )
-from tondo.features.offline.upkeep import Compacted, Freed, Replaced, Span, Verdict
+from tondo.features.offline.upkeep import (
+    CleanupResult,
+    ColumnSpan,
+    CompactionResult,
+    ReplaceResult,
+    RetentionPlan,
+)
 from tondo.features.system.clock import Clock, SystemClock
 
 
@@ -45,7 +51,7 @@ class _Table:
     snapshots: dict[int, pa.Table] = field(default_factory=dict)
     summaries: dict[int, dict[str, str]] = field(default_factory=dict)
     tags: dict[str, int] = field(default_factory=dict)
-    past: Past = field(default_factory=Past)
+    past: ExpiredSnapshots = field(default_factory=ExpiredSnapshots)
 
     def latest(self) -> int | None:
         return next(reversed(self.snapshots), None)
@@ -114,7 +120,7 @@ class MemoryLake:
     def _commit(
         self, table: _Table, rows: list[pa.Table], digest: str, summary: Mapping[str, str]
     ) -> int:
-        refuse_repeated(table.spec.name, table.digests(), digest)
+        check_digest_is_new(table.spec.name, table.digests(), digest)
         latest, snapshot = table.latest(), next(self._ids)
         before = {} if latest is None else table.summaries[latest]
         table.snapshots[snapshot] = pa.concat_tables(rows)
@@ -137,11 +143,11 @@ class MemoryLake:
         if snapshot is not None and snapshot not in table.snapshots:
             raise unknown_snapshot(name, snapshot)
         rows = table.rows() if snapshot is None else table.snapshots[snapshot]
-        return matching(rows, where).select(names)
+        return filter_rows(rows, where).select(names)
 
     def erase(
         self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
-    ) -> Erased:
+    ) -> EraseResult:
         """Removes rows from every snapshot, as if they had never been appended."""
         table = self._table(name)
         names = table.spec.checked(columns)
@@ -150,7 +156,7 @@ class MemoryLake:
             for snapshot, rows in table.snapshots.items():
                 rest = rows.filter(pc.invert(matches(rows.select(names))))
                 erased, table.snapshots[snapshot] = rows.num_rows - rest.num_rows, rest
-            return Erased(erased, len(table.snapshots), len(table.snapshots) if erased else 0)
+            return EraseResult(erased, len(table.snapshots), len(table.snapshots) if erased else 0)
 
     def describe(self, name: str) -> TableInfo:
         """The current state of the table."""
@@ -199,32 +205,32 @@ class MemoryLake:
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
-    ) -> Replaced:
+    ) -> ReplaceResult:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         table = self._table(name)
         rows = table.conform(data)
         with self._lock:
-            rest = others(table.rows(), where)
+            rest = exclude_rows(table.rows(), where)
             removed = table.rows().num_rows - rest.num_rows
             if not (removed or any(part.num_rows for part in rows)):
-                return Replaced(None, 0)
+                return ReplaceResult(None, 0)
             marked = {**(summary or {}), KIND: "replace"}
-            return Replaced(self._commit(table, [rest, *rows], digest, marked), removed)
+            return ReplaceResult(self._commit(table, [rest, *rows], digest, marked), removed)
 
-    def spans(self, name: str, column: str) -> list[Span]:
+    def spans(self, name: str, column: str) -> list[ColumnSpan]:
         """One span of all rows, if there are any."""
         values = self.scan(name, columns=[column]).column(column).cast(pa.int64())
         ends = pc.min_max(values).as_py()
-        return [Span(len(values), ends["min"], ends["max"])] if len(values) else []
+        return [ColumnSpan(len(values), ends["min"], ends["max"])] if len(values) else []
 
-    def compact(self, name: str, told: OnStep | None = None) -> Compacted:
+    def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
         """Does nothing, because there are no files."""
         self._table(name)
-        return Compacted()
+        return CompactionResult()
 
     def retain(
-        self, name: str, verdict: Verdict, unfinished: int, told: OnStep | None = None
-    ) -> Freed:
+        self, name: str, verdict: RetentionPlan, unfinished: int, told: OnStep | None = None
+    ) -> CleanupResult:
         """Sets tags and removes snapshots that are not being read."""
         table = self._table(name)
         with self._lock:
@@ -236,7 +242,7 @@ class MemoryLake:
                 table.past = table.past.after(table.history().snapshots, expired, digests)
             for snapshot in expired:
                 del table.snapshots[snapshot], table.summaries[snapshot]
-            return Freed(len(expired))
+            return CleanupResult(len(expired))
 
     def tables(self) -> list[str]:
         """The names of all tables, sorted."""

@@ -18,24 +18,24 @@ from tondo.features.reading.casts import kind_of
 from tondo.features.reading.column import BadColumn
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import doubled, is_index, plain
+from tondo.features.reading.names import duplicate_names, is_index, normalize_name
 from tondo.features.reading.natural import is_local, natural_type
 from tondo.features.reading.table import TypedRows, open_file
 from tondo.features.values.dtypes import DType
 
-Needed = Mapping[str, DType | None]
+RequiredColumns = Mapping[str, DType | None]
 """The columns that features read, with their types where definitions determine them."""
-_SURE = frozenset(
+_SAFE_CASTS = frozenset(
     {("text", "str"), ("bool", "bool"), ("int", "int"), ("float", "float"), ("time", "time")}
 )
 """Conversions that cannot fail for any value."""
 
 
 @dataclass(slots=True)
-class _Columns:
+class _InferredColumns:
     """The types inferred so far, the columns that may widen to float, and the skipped columns."""
 
-    needed: Needed
+    needed: RequiredColumns
     format: Format
     types: dict[str, DType]
     names: dict[str, str] = field(default_factory=dict)
@@ -44,14 +44,14 @@ class _Columns:
 
     def add(self, column: pa.Field, *, is_new: bool) -> None:
         """Adds a column of a file, under the name that the definitions or the table use."""
-        name = self.names.get(plain(column.name), column.name)
+        name = self.names.get(normalize_name(column.name), column.name)
         dtype, reason = self._type_of(name, column.type)
         if name in self.types:
             if is_new and (self.types[name], dtype) == ("int", "float"):
                 self.widening.add(name)
         elif dtype is not None:
             self.types[name] = dtype
-            self.names.setdefault(plain(name), name)
+            self.names.setdefault(normalize_name(name), name)
             self.left_out.pop(name, None)
         elif not is_index(name):
             self.left_out[name] = reason
@@ -80,7 +80,7 @@ class _Columns:
 
 
 def with_open_schema(
-    lake: Lake, source: Source, files: Sequence[DataFile], format: Format, needed: Needed
+    lake: Lake, source: Source, files: Sequence[DataFile], format: Format, needed: RequiredColumns
 ) -> tuple[Source, Mapping[str, str]]:
     """Returns the source with its inferred schema, and the reason for each skipped column.
 
@@ -91,11 +91,13 @@ def with_open_schema(
     stored: Mapping[str, DType] = {}
     if source.table in lake.tables():
         stored = with_table_schema(source, lake).given_columns
-    columns = _Columns(needed, format, dict(stored), {plain(n): n for n in (*needed, *stored)})
+    columns = _InferredColumns(
+        needed, format, dict(stored), {normalize_name(n): n for n in (*needed, *stored)}
+    )
     for file in files:
         reader = open_file(file, format, columns.types)
         if reader.schema is not None:
-            repeated = doubled(reader.names)
+            repeated = duplicate_names(reader.names)
             columns.left_out.update(dict.fromkeys(repeated, "it appears twice in the file"))
             fields = [reader.schema.field(name) for name in reader.names if name not in repeated]
             for column in (*fields, *(pa.field(name, pa.string()) for name in file.folders)):
@@ -113,11 +115,11 @@ def with_open_schema(
                 "Correct the column in the file.",
             )
     for file in files:
-        _leave_out_misfits(columns, file)
+        _skip_invalid_columns(columns, file)
     return source.with_schema(columns.types), columns.left_out
 
 
-def _leave_out_misfits(columns: _Columns, file: DataFile) -> None:
+def _skip_invalid_columns(columns: _InferredColumns, file: DataFile) -> None:
     """Test-reads columns whose conversion may fail, and skips those that do.
 
     Columns that features need are checked later, when all rows are read.
@@ -129,7 +131,7 @@ def _leave_out_misfits(columns: _Columns, file: DataFile) -> None:
         unchecked = [
             name
             for name, kind in kinds.items()
-            if kind == pa.uint64() or (kind_of(kind), rows.schema[name]) not in _SURE
+            if kind == pa.uint64() or (kind_of(kind), rows.schema[name]) not in _SAFE_CASTS
         ]
     while unchecked:
         types = {name: columns.types[name] for name in unchecked}

@@ -35,7 +35,7 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
     if path.is_dir():
         raise BadInput(f"{path} is a folder", f"Pass a file, such as {path / 'features.parquet'}.")
     if not path.absolute().parent.is_dir():
-        raise BadInput(f"folder not found: {path.absolute().parent}", "Create it first.")
+        raise BadInput(f"folder {path.absolute().parent} not found", "Create it first.")
     if schema is not None and path.suffix.lower() == ".csv":
         for field in schema:
             if pa.types.is_nested(field.type):

@@ -20,22 +20,22 @@ from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, EventFiles, events_of
-from tondo.features.offline.exchange import Place
+from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.staged_join import Runner
-from tondo.features.outside.table import open_outside
+from tondo.features.outside.table import open_external
 from tondo.features.system.lake_files import file_system
 from tondo.features.values.windows import hop_of, window_start
 
-Span: TypeAlias = tuple[int, int]
+TimeSpan: TypeAlias = tuple[int, int]
 """The earliest and latest time, in UTC µs."""
 _FILE_ROWS = 500_000
 """The approximate number of rows per file. A join task loads a whole file."""
 
 
 @dataclass(frozen=True, slots=True)
-class OutsideCopy:
+class ExternalCopyTask:
     """The rows and columns to copy from an external table, and the target folder."""
 
     source: Source
@@ -45,7 +45,7 @@ class OutsideCopy:
     folder: str
 
 
-def copy_outside(
+def copy_external_events(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],
@@ -53,10 +53,10 @@ def copy_outside(
     time_column: str,
     inclusive: bool,
     run: Runner,
-    scratch: Callable[[], Place],
+    scratch: Callable[[], ExchangePath],
 ) -> dict[str, EventFiles]:
     """Copies external and joined events to ``scratch()``. Returns the files by source."""
-    work, joined = list[OutsideCopy](), list[OutsideCopy]()
+    work, joined = list[ExternalCopyTask](), list[ExternalCopyTask]()
     sources = {view.view.source.name: view.view.source for view in plan.views}
     for name, source in sources.items():
         views = plan.views_of(name)
@@ -66,7 +66,7 @@ def copy_outside(
             span = span_of(spine, plan, time_column, plan.lag)
             where = tuple(conditions_for(views, span, inclusive))
             folder, snapshot = f"{scratch()}/{name}", snapshots[source.table]
-            copy = OutsideCopy(source, snapshot, columns, where, folder)
+            copy = ExternalCopyTask(source, snapshot, columns, where, folder)
             (joined if is_joined else work).append(copy)
     copies = run("read tables outside", write_copy, work) if work else []
     for copy in joined:  # here, because only this process has the lake
@@ -75,9 +75,9 @@ def copy_outside(
     return dict(zip([copy.source.name for copy in (*work, *joined)], copies, strict=True))
 
 
-def write_copy(work: OutsideCopy) -> EventFiles:
+def write_copy(work: ExternalCopyTask) -> EventFiles:
     """Copies the selected part of an external table to Parquet files."""
-    pieces = open_outside(work.source).pieces(work.snapshot, work.columns, work.where)
+    pieces = open_external(work.source).pieces(work.snapshot, work.columns, work.where)
     return write_files(pieces, work.folder)
 
 
@@ -110,7 +110,7 @@ def write_files(pieces: Iterable[pa.Table], location: str) -> EventFiles:
 
 def span_of(
     spine: pa.Table | str | Path, plan: ServicePlan, time_column: str, lag: int = 0
-) -> Span | None:
+) -> TimeSpan | None:
     """Returns the range of a spine's query times minus ``lag`` µs, or None if it has none."""
     first, last = [], []
     for part in spine_parts(spine, plan, time_column):
@@ -122,7 +122,7 @@ def span_of(
 
 
 def conditions_for(
-    views: Iterable[ViewPlan], span: Span | None, inclusive: bool
+    views: Iterable[ViewPlan], span: TimeSpan | None, inclusive: bool
 ) -> list[Condition]:
     """Returns scan conditions that select every event needed by one source's views.
 

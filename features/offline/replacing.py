@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import counting, micros, typed_columns
+from tondo.features.algebra.view import micros, typed_columns, valid_events
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
@@ -18,7 +18,7 @@ from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Mask, Numbers, row_digests
 from tondo.features.offline.lake import Condition
 
-_SHOWN = 5
+_MAX_DAYS_SHOWN = 5
 
 
 def rows_by_day(times: Iterable[pa.ChunkedArray]) -> Counter[int]:
@@ -30,7 +30,7 @@ def rows_by_day(times: Iterable[pa.ChunkedArray]) -> Counter[int]:
     return days
 
 
-def refuse_emptying(
+def check_no_emptied_days(
     old: Counter[int],
     new: Counter[int],
     rejected: Iterable[pa.ChunkedArray],
@@ -47,7 +47,8 @@ def refuse_emptying(
     if emptied:
         cause = "; ".join(f"{reason} ({count:,})" for reason, count in reasons.items())
         raise BadInput(
-            f"replacing would leave {_days(emptied)} empty, because new rows are rejected: {cause}",
+            f"replacing would leave {_format_days(emptied)} empty, because new rows are "
+            f"rejected: {cause}",
             "Nothing was changed. Correct the rows, and replace the range again.",
         )
 
@@ -58,7 +59,7 @@ def value_counts(rows: pa.Table, columns: Sequence[str]) -> dict[str, int]:
     return {name: rows.num_rows - rows[name].null_count for name in present}
 
 
-def refuse_erasing(
+def check_no_erased_columns(
     source: Source, old: Counter[str], new: Counter[str], readers: Mapping[str, str]
 ) -> None:
     """Raises BadInput if the replacement would empty a column that other sources read.
@@ -79,7 +80,7 @@ def refuse_erasing(
     )
 
 
-def erased_values(
+def erased_value_remarks(
     table: str, old: Counter[str], new: Counter[str], lacking: Sequence[str]
 ) -> Iterator[str]:
     """Reports columns that lose all values, or lose some because files lack the column."""
@@ -90,7 +91,7 @@ def erased_values(
         )
 
 
-def refuse_reviving(
+def check_no_revived_duplicates(
     table: LakeEvents,
     source: Source,
     where: Sequence[Condition],
@@ -128,12 +129,12 @@ def refuse_reviving(
         if rows.num_rows
     ]
     before, after = (
-        outside(counting(pa.concat_tables([*remaining, *inside]), source))
+        outside(valid_events(pa.concat_tables([*remaining, *inside]), source))
         for inside in (removed, [with_types(rows) for rows in new])
     )
     revived = after.filter(pa.array(~np.isin(ids(after), ids(before))))
     if revived.num_rows:
-        days = _days(rows_by_day([revived[source.event_time]]))
+        days = _format_days(rows_by_day([revived[source.event_time]]))
         raise BadInput(
             f"replacing would make duplicates on {days} count: they have the same "
             f"{', '.join(source.id_columns)} as rows that would be removed ({revived.num_rows:,})",
@@ -142,22 +143,30 @@ def refuse_reviving(
         )
 
 
-def losses(table: str, old: Counter[int], new: Counter[int]) -> Iterator[str]:
+def row_loss_remarks(table: str, old: Counter[int], new: Counter[int]) -> Iterator[str]:
     """Remarks on the days that have no rows, or fewer, after a replacement."""
     if emptied := old.keys() - new.keys():
         yield (
-            f"{table} is now empty for {_days(emptied)}: the files have no rows in place of the "
+            f"{table} is now empty for {_format_days(emptied)}: the files have no rows in "
+            "place of the "
             f"{sum(old[day] for day in emptied):,} that were removed"
         )
     if shrunk := [day for day in new if new[day] < old[day]]:
         before, after = (sum(counts[day] for day in shrunk) for counts in (old, new))
-        yield f"{table} now has fewer rows for {_days(shrunk)}: {after:,} instead of {before:,}"
+        yield (
+            f"{table} now has fewer rows for {_format_days(shrunk)}: {after:,} instead "
+            f"of {before:,}"
+        )
 
 
-def _days(days: Iterable[int]) -> str:
+def _format_days(days: Iterable[int]) -> str:
     ordered = sorted(days)
-    text = ", ".join(str(date(1970, 1, 1) + timedelta(day)) for day in ordered[:_SHOWN])
-    return f"{text} and {len(ordered) - _SHOWN:,} more days" if len(ordered) > _SHOWN else text
+    text = ", ".join(str(date(1970, 1, 1) + timedelta(day)) for day in ordered[:_MAX_DAYS_SHOWN])
+    return (
+        f"{text} and {len(ordered) - _MAX_DAYS_SHOWN:,} more days"
+        if len(ordered) > _MAX_DAYS_SHOWN
+        else text
+    )
 
 
 def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[str]:

@@ -15,8 +15,8 @@ MATCHERS = {
     "ends_with": pc.ends_with,
 }
 """Arrow's function for each way to compare values with a constant."""
-_MOST_CATEGORIES = 1_000
-_LEAST_SIMILARITY = 0.85
+_MAX_CATEGORIES = 1_000
+_MIN_SIMILARITY = 0.85
 """One wrong letter in seven, or one missing letter in four."""
 
 
@@ -28,7 +28,7 @@ def similar_value(op: str, text: str, values: pa.Array) -> str | None:
     index = pc.index(MATCHERS[op](normalized, word), True).as_py()
     if index >= 0:
         return str(values[index].as_py())
-    if len(values) > _MOST_CATEGORIES:
+    if len(values) > _MAX_CATEGORIES:
         return None
     for value, candidate in zip(values.to_pylist(), normalized.to_pylist(), strict=True):
         words = [] if op == "eq" else re.findall(r"[^\W_]+", value.lower()[:200])
@@ -45,7 +45,7 @@ def _is_misspelling(text: str, word: str) -> bool:
     has_same_letters = sorted(text) == sorted(word) or _consonants(text) == _consonants(word)
     if has_same_letters and min(len(text), len(word)) >= 4 and text[0] == word[0]:
         return True
-    return SequenceMatcher(None, word, text).ratio() >= _LEAST_SIMILARITY
+    return SequenceMatcher(None, word, text).ratio() >= _MIN_SIMILARITY
 
 
 def _consonants(word: str) -> str:

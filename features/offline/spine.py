@@ -16,7 +16,7 @@ from tondo.features.reading.casts import cast_column, kind_of
 from tondo.features.reading.column import Column, Remarks
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import WholeFiles, pieces_of
+from tondo.features.reading.table import WholeFiles, read_pieces
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
@@ -24,7 +24,7 @@ PART_ROWS = 262_144
 """The rows per spine part. Each part is one task and one Parquet row group."""
 EVENT_TIME = "event_time"
 """The default time column of a spine."""
-_CONVERTED = frozenset({("int", "float"), ("float", "int"), ("int", "bool"), ("float", "bool")})
+_NUMERIC_CASTS = frozenset({("int", "float"), ("float", "int"), ("int", "bool"), ("float", "bool")})
 """The numeric conversions (from, to) that are applied when they are lossless.
 
 pandas stores integers as floats when one is missing, and people write 40 for 40.0. Text and numbers
@@ -60,7 +60,7 @@ def spine_parts(
     types = spine_types(plan, time_column)
     if isinstance(spine, pa.Table):
         _check_columns(spine.column_names, types, time_column)
-        yield from _repartitioned([spine])
+        yield from _repartition([spine])
         return
     rows = WholeFiles.of(data_files([spine]), types, format or Format(), remarks)
     if not (rows.schema.names or _has_rows(rows)):  # such as an empty list in JSON
@@ -71,11 +71,11 @@ def spine_parts(
             check_readable(reader.file.name, reader.schema, types)
     _check_columns(rows.schema.names, types, time_column)
     tables = itertools.chain(rows.tables(), [rows.schema.empty_table()])
-    yield from _repartitioned(_with_types(tables, types, Path(spine).name))
+    yield from _repartition(_with_types(tables, types, Path(spine).name))
 
 
 def _has_rows(rows: WholeFiles) -> bool:
-    return any(piece.rows for reader in rows.files for piece in pieces_of(reader, []))
+    return any(piece.rows for reader in rows.files for piece in read_pieces(reader, []))
 
 
 def _with_types(
@@ -87,7 +87,7 @@ def _with_types(
         typed = table
         for name, dtype in types.items():
             kind, values = kind_of(table[name].type), table[name]
-            if (kind, dtype) in _CONVERTED:
+            if (kind, dtype) in _NUMERIC_CASTS:
                 column = Column(file, name, first_row)
                 _check_exact(column, values)
                 values = cast_column(column, values, dtype)
@@ -111,7 +111,7 @@ def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
             raise column.bad_value(row, numbers[row].as_py(), reason, hint)
 
 
-def _repartitioned(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
+def _repartition(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
     """Yields the rows in equal-sized parts, or one empty part if there are no rows."""
     rest: pa.Table | None = None
     emitted = False

@@ -60,7 +60,7 @@ def entity_splits(
     return splits
 
 
-def rows_of(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
+def select_split(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
     """The rows of a split, in their order; rows without a key or a time belong to none."""
     return rows.filter(pa.array(is_in_split(rows, time_column, split)))
 
@@ -91,12 +91,12 @@ def with_plain_keys(rows: pa.Table, splits: Iterable[Split]) -> pa.Table:
     """Casts the splits' string-like key columns to Arrow's plain ``string`` type."""
     keys = {name for split in splits if isinstance(split, EntitySplit) for name in split.columns}
     for index, field in enumerate(rows.schema):
-        if field.name in keys and _is_other_text(field.type):
+        if field.name in keys and _is_string_variant(field.type):
             rows = rows.set_column(index, field.name, rows.column(index).cast(pa.string()))
     return rows
 
 
-def _is_other_text(kind: pa.DataType) -> bool:
+def _is_string_variant(kind: pa.DataType) -> bool:
     text = kind.value_type if pa.types.is_dictionary(kind) else kind
     return kind != pa.string() and text in (pa.string(), pa.large_string(), pa.string_view())
 
@@ -108,7 +108,7 @@ def _hashable(keys: pa.Table) -> pa.Table:
     splits.
     """
     for index, field in enumerate(keys.schema):
-        if _is_other_text(field.type):
+        if _is_string_variant(field.type):
             try:
                 values = keys.column(index).cast(pa.int64())
             except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
@@ -125,7 +125,7 @@ def split_data(split: Split) -> Any:
     return list(split)
 
 
-def split_from(data: Any) -> Split:
+def parse_split(data: Any) -> Split:
     """Parses a split from the JSON data that ``split_data`` returns."""
     if isinstance(data, dict):
         return EntitySplit(**{**data, "columns": tuple(data["columns"])})

@@ -28,21 +28,21 @@ from tondo.features.batch.join import assemble, key_table, stored_table
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.buckets import bucket_of
-from tondo.features.offline.events import EventFiles, grouped, read_files
-from tondo.features.offline.exchange import read_place, write_parts, write_split
+from tondo.features.offline.events import EventFiles, group_files, read_files
+from tondo.features.offline.exchange import read_partition, write_parts, write_split
 from tondo.features.offline.join_work import (
     BucketRange,
     EventChunk,
     IdBucket,
     IdChunk,
-    Job,
-    between,
+    JoinJob,
     cut_times,
-    divided,
     event_side,
-    events_of,
+    filter_time_range,
     find_repeated,
+    read_task_events,
     split_ids,
+    split_task,
 )
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
@@ -51,7 +51,7 @@ from tondo.features.system.lake_files import is_local
 
 TASK_ROWS = 1_000_000
 """The approximate number of events, or rows of the spine, that one task loads."""
-_HOT = 2
+_HOT_BUCKET_FACTOR = 2
 """A bucket with more than this many times ``TASK_ROWS`` events is divided among several tasks."""
 MAX_BUCKETS = 256
 ROW = "__row"
@@ -71,7 +71,7 @@ class Runner(Protocol):
 
 
 def staged_join(
-    job: Job,
+    job: JoinJob,
     spine: pa.Table | str | Path,
     sources: Mapping[str, EventFiles],
     out: Path,
@@ -85,22 +85,22 @@ def staged_join(
     """
     # If tasks exchange files through object storage, only this process can access the spine file
     # and the output path. An in-memory spine is written here to avoid sending it to a task.
-    run_io = run if is_local(job.spine) else run_here
+    run_io = run if is_local(job.spine) else run_sequentially
 
     def write_spine(spine: pa.Table | str | Path) -> list[int]:
         return write_parts(job.spine, spine_parts(spine, job.plan, job.time_column))
 
-    run_spine = run_here if isinstance(spine, pa.Table) else run_io
+    run_spine = run_sequentially if isinstance(spine, pa.Table) else run_io
     (rows,) = run_spine("spine", write_spine, [spine])
     parts = range(len(rows))
     counts = run("exchange spine", partial(split_spine, job), parts)
-    repeated = _repeated(job, sources, run)
+    repeated = _find_duplicate_rows(job, sources, run)
     job = replace(job, plan=_without_ids(job.plan))
     chunks = list(_event_chunks(job, sources, repeated))
     chunk_rows = run("exchange events", partial(split_events, job), chunks)
     exchanged = list(zip(chunks, chunk_rows, strict=True))
     ranges = [
-        _without_hot(
+        _split_hot_buckets(
             _ranges(job, index, counts, sources[view.view.source.name], repeated, exchanged), run
         )
         for index, view in enumerate(job.plan.views)
@@ -111,12 +111,14 @@ def staged_join(
         bad.update(*view_errors, *request_errors)
 
     def write_output(path: Path) -> int:
-        return write_tables(path, (read_place([job.finished_part(part)], 0) for part in parts))
+        return write_tables(path, (read_partition([job.finished_part(part)], 0) for part in parts))
 
     return run_io("write", write_output, [out])[0]
 
 
-def run_here(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
+def run_sequentially(
+    stage: str, task: Callable[[Work], Result], work: Sequence[Work]
+) -> list[Result]:
     """A ``Runner`` that runs tasks sequentially in this process."""
     return [task(piece) for piece in work]
 
@@ -130,9 +132,9 @@ def bucket_count(rows: int, workers: int) -> int:
     return min(MAX_BUCKETS, 1 << (tasks - 1).bit_length())
 
 
-def split_spine(job: Job, part: int) -> list[list[int]]:
+def split_spine(job: JoinJob, part: int) -> list[list[int]]:
     """Splits a part's keys, times and row numbers by each key; returns rows by view and bucket."""
-    spine = read_place([job.spine], part)
+    spine = read_partition([job.spine], part)
     counts: dict[tuple[str, ...], list[int]] = {}
     for view in job.plan.views:
         if view.key_columns not in counts:
@@ -144,7 +146,7 @@ def split_spine(job: Job, part: int) -> list[list[int]]:
     return [counts[view.key_columns] for view in job.plan.views]
 
 
-def split_events(job: Job, work: EventChunk) -> list[int]:
+def split_events(job: JoinJob, work: EventChunk) -> list[int]:
     """Splits some files of a source by the key of an entity; returns the rows per bucket."""
     events = read_files(work.files, work.view.view.source, work.columns, work.repeated)
     bucket_ids = bucket_of(events.select(work.view.view.entity.keys), job.buckets)
@@ -155,13 +157,13 @@ def split_events(job: Job, work: EventChunk) -> list[int]:
 def join_bucket(work: BucketRange) -> BadValues:
     """Computes a view's features for the rows of one bucket, and splits them by part."""
     job, view = work.job, work.view
-    spines = [read_place([job.keys_of_part(view, part)], work.bucket) for part in work.parts]
+    spines = [read_partition([job.keys_of_part(view, part)], work.bucket) for part in work.parts]
     if work.share is not None:
         span = (work.share.start, work.share.end)
-        spines = [between(spine, AS_OF, *span) for spine in spines]
+        spines = [filter_time_range(spine, AS_OF, *span) for spine in spines]
     spine = pa.concat_tables(spines).combine_chunks()
     keys, lag = spine.drop_columns([ROW]), job.plan.lag
-    features = features_as_of(view, events_of(work), keys, inclusive=job.inclusive, lag=lag)
+    features = features_as_of(view, read_task_events(work), keys, inclusive=job.inclusive, lag=lag)
     results = stored_table(job.plan, view, features).append_column(ROW, spine.column(ROW))
     starts = itertools.accumulate((table.num_rows for table in spines), initial=0)
     slices = (results.slice(a, t.num_rows) for a, t in zip(starts, spines, strict=False))
@@ -171,22 +173,22 @@ def join_bucket(work: BucketRange) -> BadValues:
     return bad
 
 
-def finish_part(job: Job, ranges: Sequence[Sequence[BucketRange]], part: int) -> BadValues:
+def finish_part(job: JoinJob, ranges: Sequence[Sequence[BucketRange]], part: int) -> BadValues:
     """Joins the features of all views to a part's rows and adds those of request views.
 
     ``ranges`` are the tasks of stage 2, by view. Returns the bad values of the request views.
     """
     stored = {
-        view.role: _in_order(_answers(part, tasks)).drop_columns([ROW])
+        view.role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW])
         for view, tasks in zip(job.plan.views, ranges, strict=True)
     }
     bad = BadValues()
-    joined = assemble(job.plan, read_place([job.spine], part), job.time_column, stored, bad)
+    joined = assemble(job.plan, read_partition([job.spine], part), job.time_column, stored, bad)
     write_parts(job.finished_part(part), [joined])
     return bad
 
 
-def _answers(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
+def _read_features(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
     """The features that the tasks of a view computed for a part's rows, bucket by bucket."""
     buckets: list[pa.Table] = []
     ranges = [work for work in ranges if part in work.parts]
@@ -194,31 +196,31 @@ def _answers(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
         tables: dict[tuple[str, ...], list[pa.Table]] = {}
         for work in tasks:
             features = () if work.share is None else work.share.features
-            results = read_place([work.result], part - work.parts.start)
+            results = read_partition([work.result], part - work.parts.start)
             tables.setdefault(features, []).append(results)
-        merged = _side_by_side([pa.concat_tables(results) for results in tables.values()])
+        merged = _merge_columns([pa.concat_tables(results) for results in tables.values()])
         buckets.append(merged.select(buckets[0].column_names) if buckets else merged)
     return pa.concat_tables(buckets)
 
 
-def _side_by_side(tables: Sequence[pa.Table]) -> pa.Table:
+def _merge_columns(tables: Sequence[pa.Table]) -> pa.Table:
     """Combines the columns of tables that have the same rows, aligned by row number."""
     if len(tables) == 1:
         return tables[0]
-    merged, *others = (_in_order(table) for table in tables)
+    merged, *others = (_sort_by_row(table) for table in tables)
     for table in others:
         for name in table.drop_columns([ROW]).column_names:
             merged = merged.append_column(name, table.column(name))
     return merged
 
 
-def _in_order(rows: pa.Table) -> pa.Table:
+def _sort_by_row(rows: pa.Table) -> pa.Table:
     """The rows in the order of the spine."""
     return rows.take(pa.array(np.argsort(rows.column(ROW).to_numpy(), kind="stable")))
 
 
-def _repeated(
-    job: Job, sources: Mapping[str, EventFiles], run: Runner
+def _find_duplicate_rows(
+    job: JoinJob, sources: Mapping[str, EventFiles], run: Runner
 ) -> dict[str, tuple[str, ...]]:
     """For each source, the files with the numbers of rows that repeat an event id."""
     chunks, buckets = list[IdChunk](), list[IdBucket]()
@@ -227,7 +229,7 @@ def _repeated(
         if source.event_id is not None:
             read = (column for view in job.plan.views_of(name) for column in view.source_columns)
             columns, paths = source.deciding_columns(read), list[str]()
-            for files in grouped(sources[name].files, TASK_ROWS):
+            for files in group_files(sources[name].files, TASK_ROWS):
                 paths.append(f"{job.folder}/ids-{name}-{len(paths)}.arrow")
                 chunks.append(IdChunk(source, columns, files, job.buckets, paths[-1]))
             for bucket in range(job.buckets if paths else 0):
@@ -251,7 +253,7 @@ def _without_ids(plan: ServicePlan) -> ServicePlan:
 
 
 def _event_chunks(
-    job: Job, sources: Mapping[str, EventFiles], repeated: Mapping[str, tuple[str, ...]]
+    job: JoinJob, sources: Mapping[str, EventFiles], repeated: Mapping[str, tuple[str, ...]]
 ) -> Iterator[EventChunk]:
     """The files that must be split, once for each source and entity key."""
     sides: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
@@ -260,12 +262,12 @@ def _event_chunks(
             sides.setdefault(event_side(view), []).append(view)
     for (source, _), views in sides.items():
         columns = tuple(dict.fromkeys(name for view in views for name in view.source_columns))
-        for chunk, files in enumerate(grouped(sources[source].files, TASK_ROWS)):
+        for chunk, files in enumerate(group_files(sources[source].files, TASK_ROWS)):
             yield EventChunk(views[0], columns, chunk, files, repeated.get(source, ()))
 
 
 def _ranges(
-    job: Job,
+    job: JoinJob,
     index: int,
     counts: Sequence[list[list[int]]],
     side: EventFiles,
@@ -284,10 +286,10 @@ def _ranges(
             yield BucketRange(job, index, bucket, parts, events, files, duplicate_files, paths)
 
 
-def _without_hot(ranges: Iterable[BucketRange], run: Runner) -> list[BucketRange]:
+def _split_hot_buckets(ranges: Iterable[BucketRange], run: Runner) -> list[BucketRange]:
     """Splits the tasks of oversized buckets into smaller tasks."""
     tasks = list(ranges)
-    hot = [work for work in tasks if work.rows > _HOT * TASK_ROWS]
+    hot = [work for work in tasks if work.rows > _HOT_BUCKET_FACTOR * TASK_ROWS]
     cuts = run("cut hot buckets", lambda work: cut_times(work, TASK_ROWS), hot)
-    subtasks = {work.result: divided(work, times) for work, times in zip(hot, cuts, strict=True)}
+    subtasks = {work.result: split_task(work, times) for work, times in zip(hot, cuts, strict=True)}
     return [task for work in tasks for task in subtasks.get(work.result, [work])]

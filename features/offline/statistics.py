@@ -24,20 +24,20 @@ import pyarrow.parquet as pq
 from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
-from tondo.features.language.derivation import changing_with_time
+from tondo.features.language.derivation import time_dependent_features
 from tondo.features.offline.events import events_of
-from tondo.features.offline.join import held, join_local, read_snapshots
+from tondo.features.offline.join import join_local, pin_snapshots, read_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.dtypes import from_arrow
 
 SAMPLE_ROWS = 50_000
 BINS = 20
 QUANTILES = (0.01, 0.25, 0.5, 0.75, 0.99)
-MOST_FREQUENT = 10
-_AT, _KNOWN, _DRAW = "__at", "__known", "__draw"
+MAX_FREQUENT_VALUES = 10
+_AT, _KNOWN_AT, _DRAW = "__at", "__known", "__draw"
 _NUMBERS = ("float", "int", "time")
 
-Moments = tuple[int | None, int | None]
+TimeBounds = tuple[int | None, int | None]
 """Start and excluded end of a range of event times, UTC µs; None is open."""
 
 
@@ -91,7 +91,7 @@ def view_statistics(
     lake: Lake,
     now: int,
     *,
-    between: Moments = (None, None),
+    between: TimeBounds = (None, None),
     rows: int = SAMPLE_ROWS,
     seed: int = 0,
 ) -> ViewStatistics:
@@ -103,8 +103,11 @@ def view_statistics(
         raise BadInput(f"{plan.name} is not a single feature view", "Pass one view at a time.")
     view, snapshots = plan.views[0].view, read_snapshots(plan, lake)
     snapshot = snapshots[view.source.table]
-    with held(lake, snapshots), tempfile.TemporaryDirectory(prefix="tondo-statistics-") as folder:
-        sample = sampled(view, lake, snapshot, now, between, rows, seed)
+    with (
+        pin_snapshots(lake, snapshots),
+        tempfile.TemporaryDirectory(prefix="tondo-statistics-") as folder,
+    ):
+        sample = sample_events(view, lake, snapshot, now, between, rows, seed)
         times = pc.min_max(sample.column(_AT).cast(pa.int64())).as_py()
         columns = _values(plan, lake, sample, snapshots, Path(folder))
         features = tuple(statistics_of(output.feature, column) for output, column in columns)
@@ -127,13 +130,17 @@ def _values(
     """The values of each feature, one feature at a time."""
     (view,) = plan.views
     after, before = folder / "after.parquet", folder / "before.parquet"
-    join_local(plan, lake, sample, after, time_column=_KNOWN, inclusive=True, snapshots=snapshots)
-    changing = tuple(name for name in view.features if name in changing_with_time(view.derived))
+    join_local(
+        plan, lake, sample, after, time_column=_KNOWN_AT, inclusive=True, snapshots=snapshots
+    )
+    changing = tuple(
+        name for name in view.features if name in time_dependent_features(view.derived)
+    )
     if changing:
         subset = ViewPlan.of(view.role, view.view, view.key_columns, changing)
         outputs = tuple(output for output in plan.outputs if output.feature in changing)
         earlier = replace(plan, views=(subset,), outputs=outputs)
-        join_local(earlier, lake, sample, before, time_column=_KNOWN, snapshots=snapshots)
+        join_local(earlier, lake, sample, before, time_column=_KNOWN_AT, snapshots=snapshots)
     for output in plan.outputs:
         column = pq.read_table(after, columns=[output.column]).column(0)
         if output.feature in changing:
@@ -141,12 +148,12 @@ def _values(
         yield output, column
 
 
-def sampled(
+def sample_events(
     view: FeatureView,
     lake: Lake,
     snapshot: int,
     now: int,
-    between: Moments,
+    between: TimeBounds,
     rows: int,
     seed: int,
 ) -> pa.Table:
@@ -163,8 +170,8 @@ def sampled(
         at, available = piece.column(source.event_time), piece.column(source.available_at)
         visible = pc.if_else(pc.greater(available, at), available, at)
         columns = [*(piece.column(k) for k in keys), at, visible]
-        events = pa.table(columns, [*keys, _AT, _KNOWN]).drop_null()
-        events = events.filter(pc.less_equal(events.column(_KNOWN).cast(pa.int64()), now))
+        events = pa.table(columns, [*keys, _AT, _KNOWN_AT]).drop_null()
+        events = events.filter(pc.less_equal(events.column(_KNOWN_AT).cast(pa.int64()), now))
         drawn = events.append_column(_DRAW, pa.array(random.random(events.num_rows)))
         sample = drawn if sample is None else pa.concat_tables([sample, drawn])
         if sample.num_rows > rows:
@@ -174,7 +181,9 @@ def sampled(
     return sample.drop_columns([_DRAW])
 
 
-def _pieces(view: FeatureView, lake: Lake, snapshot: int, between: Moments) -> Iterator[pa.Table]:
+def _pieces(
+    view: FeatureView, lake: Lake, snapshot: int, between: TimeBounds
+) -> Iterator[pa.Table]:
     """The events of a range, in pieces."""
     source, (start, end) = view.source, between
     images = [source.before_image] if source.before_image else []
@@ -189,12 +198,12 @@ def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
     """The statistics of one column of values."""
     dtype, present = from_arrow(values.type), values.drop_null()
     if dtype in _NUMBERS:
-        details = _of_numbers(present)
+        details = _numeric_statistics(present)
     elif dtype in ("str", "bool"):
         counted = pc.value_counts(present.combine_chunks())
         pairs = [(pair["values"], pair["counts"]) for pair in counted.to_pylist()]
         pairs.sort(key=lambda pair: (-pair[1], pair[0]))
-        details = {"distinct": len(pairs), "frequent": pairs[:MOST_FREQUENT]}
+        details = {"distinct": len(pairs), "frequent": pairs[:MAX_FREQUENT_VALUES]}
     else:
         lengths = np.diff(present.combine_chunks().offsets)
         items = (int(lengths.min()), int(lengths.max())) if lengths.size else None
@@ -203,7 +212,7 @@ def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
     return FeatureStatistics(feature, dtype, rows=len(values), missing=missing, **details)
 
 
-def _of_numbers(present: pa.ChunkedArray) -> dict[str, Any]:
+def _numeric_statistics(present: pa.ChunkedArray) -> dict[str, Any]:
     numbers = present.cast(pa.int64()) if pa.types.is_timestamp(present.type) else present
     exact = numbers.to_numpy()  # converting to float could merge distinct long ids
     array: npt.NDArray[np.float64] = np.asarray(exact, dtype=np.float64)

@@ -21,12 +21,12 @@ from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.comparison import count_copies
 from tondo.features.offline.events import events_of
 from tondo.features.offline.joined_events import JoinedEvents
-from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete
+from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, non_null_mask
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import (
-    Reader,
+    LoadReader,
     column_digests,
-    conflicts_in,
+    find_conflicts,
     key_remarks,
     late_remarks,
     read_in_time,
@@ -62,7 +62,9 @@ def stored_remarks(
             yield f"the rows of {source.name} could not be checked: {error.what}"
 
 
-def _external_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+def _external_remarks(
+    read: LoadReader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[str]:
     """Checks an external table for late rows, altered keys and duplicates. Reads all rows."""
     yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
     yield from key_remarks(read, source, views, source.table)
@@ -105,14 +107,16 @@ def _joined_error_remarks(
     )
 
 
-def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+def _conflict_remarks(
+    read: LoadReader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[str]:
     """A remark if rows with one id differ in a column that the views read."""
     ignored = {*source.id_columns, *source.joined, *({source.available_at} - {source.event_time})}
     columns = {name for view in views for name in view.columns_read()} - ignored
     compared = [name for name in source.given_columns if name in columns]
     if not (source.id_columns and compared):
         return
-    conflicts = conflicts_in(
+    conflicts = find_conflicts(
         partial(read_in_time, read, source), source, source.id_columns, compared
     )
     if conflicts.ids:
@@ -130,7 +134,7 @@ def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]
 
 
 def before_image_remarks(
-    read: Reader, source: Source, views: Sequence[FeatureView]
+    read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
     """Warns about each view that subtracts rows that it never added."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
@@ -154,7 +158,7 @@ def _matched_columns(view: FeatureView) -> list[str]:
 
 
 def unmatched_before_images(
-    read: Reader, source: Source, keys: Sequence[str], columns: Sequence[str]
+    read: LoadReader, source: Source, keys: Sequence[str], columns: Sequence[str]
 ) -> int:
     """Counts the before-images that match no earlier row in ``columns``.
 
@@ -164,7 +168,7 @@ def unmatched_before_images(
 
     def pieces() -> Iterator[tuple[pa.Table, Numbers, Mask]]:
         for piece in read_in_time(read, source, [*columns, *source.id_columns, flag]):
-            rows = piece.filter(pa.array(complete(piece, keys)))
+            rows = piece.filter(pa.array(non_null_mask(piece, keys)))
             if rows.num_rows:
                 is_image = rows[flag].fill_null(False).to_numpy()
                 yield rows, column_digests(rows, source, columns), is_image
@@ -180,7 +184,7 @@ def unmatched_before_images(
         times = np.maximum(micros(rows[source.available_at]), micros(rows[source.event_time]))
         ids = np.zeros_like(contents)
         if source.id_columns:
-            has_id = complete(rows, source.id_columns)
+            has_id = non_null_mask(rows, source.id_columns)
             ids[has_id] = column_digests(rows, source, source.id_columns)[has_id]
         is_relevant = images.has(contents)
         parts.append([values[is_relevant] for values in (contents, times, is_image, ids)])

@@ -20,15 +20,15 @@ from tondo.features.offline.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.empty_features import result_batches
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.load_review import Reader
+from tondo.features.offline.load_review import LoadReader
 from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
 from tondo.features.values.frozen import structure
 
-_LEAST_ROWS = 100
+_MIN_ROWS = 100
 """In fewer rows, a value may just not have occurred yet."""
 _SHORT_LIST = 5
 """A longer list, such as one of countries, is expected to have values that the data lacks."""
-_GUARDS = ("", 0, -1)
+_SENTINELS = ("", 0, -1)
 """Sentinel values that conditions test for defensively. They are never reported."""
 _VERBS = {
     "eq": "compares {} with",
@@ -63,7 +63,7 @@ def join_constant_remarks(
 
 
 def rule_constant_remarks(
-    source: Source, load: Reader, broken: Collection[str], lake: Lake
+    source: Source, load: LoadReader, broken: Collection[str], lake: Lake
 ) -> list[str]:
     """Likely misspellings in a source's rules. Rules that were ``broken`` evidently do match."""
     if not isinstance(source.expect, Expect):
@@ -100,7 +100,7 @@ class ConstantCheck:
     def add(self, name: str, feature: Feature, scope: NameScope) -> list[ValueOrigin]:
         """Adds the conditions in a feature or other expression; returns its value's origins."""
         for expr in (feature,) if isinstance(feature, Expr) else feature.expressions():
-            for op, subject, constants in _tests(expr):
+            for op, subject, constants in _comparisons(expr):
                 origins = scope.origins(subject)
                 if not origins or not (isinstance(constants[0], str) or _are_codes(origins)):
                     continue
@@ -152,14 +152,14 @@ class ConstantCheck:
         return table.pieces(table.latest() if snapshot is None else snapshot, columns)
 
 
-def _tests(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
+def _comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
     """Each test of a value against constants: the operation, the value and the constants."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
         op = "eq" if call.op in ("ne", "is_in") else call.op
         if op in _VERBS and len(subjects) == 1:
             values = [a.value for a in call.args if type(a) is Lit and a.dtype in ("str", "int")]
-            constants = dict.fromkeys(c for c in (*values, *call.params) if c not in _GUARDS)
+            constants = dict.fromkeys(c for c in (*values, *call.params) if c not in _SENTINELS)
             if constants:
                 yield op, subjects[0], tuple(constants)
 
@@ -185,7 +185,7 @@ def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
     search = condition.search
     first, *others = dict.fromkeys(condition.features)
     test = f"{first} {_VERBS[search.op].format(condition.subject)}"
-    also = f" The same condition is in {_list(others)}." if others else ""
+    also = f" The same condition is in {_format_list(others)}." if others else ""
     tables = " or ".join(dict.fromkeys(each.table.name for each in search.origins if each.table))
     rows = f"none of the first {search.rows:,} rows" if search.is_partial else "no row"
     outcome = f"which matches {rows} of {tables}" if tables else "which no row can match"
@@ -197,12 +197,12 @@ def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
             )
     absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
     is_unexpected = len(condition.constants) <= max(_SHORT_LIST, len(search.missing))
-    has_evidence = search.examples and (search.rows >= _LEAST_ROWS or not tables)
+    has_evidence = search.examples and (search.rows >= _MIN_ROWS or not tables)
     if absent and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
-        yield f"{test} {_list(absent)}, {outcome}. Its values include {examples}.{also}"
+        yield f"{test} {_format_list(absent)}, {outcome}. Its values include {examples}.{also}"
 
 
-def _list(names: list[str]) -> str:
+def _format_list(names: list[str]) -> str:
     more = len(names) - _SHORT_LIST
     return ", ".join(names[:_SHORT_LIST]) + (f" and {more:,} more" if more > 0 else "")

@@ -27,10 +27,16 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import DATABASE_VERSION, uses_zones
 from tondo.features.offline.join import Join, JoinReport, local_join, read_snapshots
-from tondo.features.offline.lake import Erased, Lake
+from tondo.features.offline.lake import EraseResult, Lake
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import EVENT_TIME, spine_parts
-from tondo.features.offline.splits import Split, rows_of, split_data, split_from, with_plain_keys
+from tondo.features.offline.splits import (
+    Split,
+    parse_split,
+    select_split,
+    split_data,
+    with_plain_keys,
+)
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock
@@ -92,7 +98,7 @@ class TrainingSet:
             return rows
         if split not in self.splits:
             raise NotFound(f"split {split!r} not found", did_you_mean(split, self.splits, "splits"))
-        return rows_of(rows, self.time_column, self.splits[split])
+        return select_split(rows, self.time_column, self.splits[split])
 
 
 def build_training_set(
@@ -112,7 +118,7 @@ def build_training_set(
     If a training set with the same plan, spine and snapshots exists, returns that one.
     """
     snapshots = read_snapshots(plan, lake)
-    with making(Path(folder)) as new:
+    with staging_folder(Path(folder)) as new:
         parts = spine_parts(spine, plan, time_column)
         write_tables(new / SPINE, (with_plain_keys(p, (splits or {}).values()) for p in parts))
         record = {
@@ -164,7 +170,7 @@ def load_training_set(folder: str | Path) -> TrainingSet:
         raise NotFound(f"no training set found in {folder}", "Build it first.")
     try:
         data = orjson.loads(path.read_bytes())
-        splits = {name: split_from(split) for name, split in data["splits"].items()}
+        splits = {name: parse_split(split) for name, split in data["splits"].items()}
         return TrainingSet(**{**data, "splits": splits, "folder": str(Path(folder).absolute())})
     except (orjson.JSONDecodeError, KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"{path} is not a valid training set record: {error}", "") from None
@@ -233,14 +239,14 @@ def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinRepor
 
 
 @contextmanager
-def making(parent: Path) -> Iterator[Path]:
+def staging_folder(parent: Path) -> Iterator[Path]:
     """A temporary folder for a new training set, removed afterwards unless it was renamed."""
     parent.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix=".making-", dir=parent, ignore_cleanup_errors=True) as folder:
         yield Path(folder)
 
 
-def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = False) -> Erased:
+def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = False) -> EraseResult:
     """Removes an entity's rows from a training set and marks the set as erased.
 
     A set ``is_stale``, and is marked too, if features of other entities counted erased events.
@@ -260,17 +266,19 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
     if spine.rows or data.rows:
         rows, digest = pq.read_metadata(folder / DATA).num_rows, file_digest(folder / DATA)
         _write_record(folder, record | {"erased": True, "rows": rows, "digest": digest})
-    return Erased(data.rows or spine.rows, 2, spine.files + data.files, spine.bytes + data.bytes)
+    return EraseResult(
+        data.rows or spine.rows, 2, spine.files + data.files, spine.bytes + data.bytes
+    )
 
 
-def erase_from_parquet(path: Path, subject: Subject) -> Erased:
+def erase_from_parquet(path: Path, subject: Subject) -> EraseResult:
     """Removes an entity's rows from a Parquet file, if the file has the entity's key columns."""
     if not has_rows_of(path, subject):
-        return Erased(looked=1)
+        return EraseResult(looked=1)
     rows, size = 0, path.stat().st_size
     with (
         atomic_write(path, sync=True) as temporary,
-        _opened(path) as file,
+        _open_parquet(path) as file,
         pq.ParquetWriter(temporary, file.schema_arrow, compression=_codec(file)) as writer,
     ):
         for table in _groups(file, file.schema_arrow.names):
@@ -278,12 +286,12 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
             rows += table.num_rows - remaining.num_rows
             writer.write_table(remaining)
     sync_folder(path.parent)
-    return Erased(rows, 1, 1, size)
+    return EraseResult(rows, 1, 1, size)
 
 
 def has_rows_of(path: Path, subject: Subject) -> bool:
     """Whether a Parquet file has rows of an entity."""
-    with _opened(path) as file:
+    with _open_parquet(path) as file:
         names = subject.columns_in(file.schema_arrow)
         return bool(names) and any(
             pc.any(subject.rows_of(table)).as_py() for table in _groups(file, names)
@@ -292,12 +300,12 @@ def has_rows_of(path: Path, subject: Subject) -> bool:
 
 def schema_of(path: Path) -> pa.Schema:
     """The columns of a Parquet file. Raises DamagedData."""
-    with _opened(path) as file:
+    with _open_parquet(path) as file:
         return file.schema_arrow
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[pq.ParquetFile]:
+def _open_parquet(path: Path) -> Iterator[pq.ParquetFile]:
     """Opens a Parquet file. Raises DamagedData, because Arrow's errors do not name the file."""
     try:
         with pq.ParquetFile(path, pre_buffer=False) as file:

@@ -13,14 +13,14 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import in_time, typed_columns
+from tondo.features.algebra.view import on_time_events, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.known_rows import (
     Ints,
     KnownRows,
     Numbers,
     NumberSet,
-    complete,
+    non_null_mask,
     row_digests,
 )
 
@@ -73,8 +73,8 @@ def duplicate_positions(
 def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
     """The rows that claim a key. Late ones do not, because no feature counts them."""
     for piece in pieces:
-        rows = in_time(piece, source)
-        if rows.num_rows and (has_key := complete(rows, source.unique_columns)).any():
+        rows = on_time_events(piece, source)
+        if rows.num_rows and (has_key := non_null_mask(rows, source.unique_columns)).any():
             yield rows.filter(has_key)
 
 
@@ -95,5 +95,5 @@ def _losers(candidates: pa.Table, source: Source) -> Ints:
     if source.event_id:  # rows with the winner's id are the same event
         winners = np.flatnonzero(wins)[np.cumsum(wins) - 1]
         ids = row_digests([*typed_columns(rows, source, source.id_columns).values()])
-        wins |= (ids == ids[:, winners]).all(axis=0) & complete(rows, source.id_columns)
+        wins |= (ids == ids[:, winners]).all(axis=0) & non_null_mask(rows, source.id_columns)
     return np.asarray(rows[POSITION].to_numpy()[~wins])

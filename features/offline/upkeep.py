@@ -12,9 +12,9 @@ from typing import NamedTuple, Protocol
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
 from tondo.features.offline.footprint import Footprint
-from tondo.features.offline.lake import MARK, ArrowRows, Condition, History, Lake, OnStep
+from tondo.features.offline.lake import MARK_PREFIX, ArrowRows, Condition, History, Lake, OnStep
 
-EXPIRED = f"{MARK}expired"
+EXPIRED = f"{MARK_PREFIX}expired"
 """The summary key for the event time (UTC µs) before which rows were deleted; empty if none."""
 _DAY_TAG = re.compile(r"\d{4}-\d\d-\d\d")
 
@@ -32,7 +32,7 @@ class Retention:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class RetentionPlan:
     """The tags to set (with their snapshot ids), tags to remove, and snapshots to expire."""
 
     tags: Mapping[str, int] = field(default_factory=dict)
@@ -43,7 +43,9 @@ class Verdict:
         return bool(self.tags or self.untag or self.gone)
 
 
-def judge(history: History, retention: Retention, needed: Collection[int], now: int) -> Verdict:
+def plan_retention(
+    history: History, retention: Retention, needed: Collection[int], now: int
+) -> RetentionPlan:
     """The changes that retention requires at ``now`` (UTC µs).
 
     It keeps the latest snapshot, those that are ``needed``, and those with tags that are not days.
@@ -63,7 +65,7 @@ def judge(history: History, retention: Retention, needed: Collection[int], now: 
         and snapshot.until + retention.snapshots <= now
         and snapshot.id not in retained
     )
-    return Verdict({t: id for t, id in days.items() if tags.get(t) != id}, untag, expired)
+    return RetentionPlan({t: id for t, id in days.items() if tags.get(t) != id}, untag, expired)
 
 
 def day_of(moment: int) -> str:
@@ -72,7 +74,7 @@ def day_of(moment: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Replaced:
+class ReplaceResult:
     """The snapshot of a replacement (None if there was nothing to do), and the rows it removed."""
 
     snapshot: int | None
@@ -80,7 +82,7 @@ class Replaced:
 
 
 @dataclass(frozen=True, slots=True)
-class Compacted:
+class CompactionResult:
     """The number of files before (``files``) and after (``into``) a compaction."""
 
     files: int = 0
@@ -88,7 +90,7 @@ class Compacted:
 
 
 @dataclass(frozen=True, slots=True)
-class Freed:
+class CleanupResult:
     """The numbers of removed snapshots and files, and the bytes of the files."""
 
     snapshots: int = 0
@@ -96,7 +98,7 @@ class Freed:
     bytes: int = 0
 
 
-class Span(NamedTuple):
+class ColumnSpan(NamedTuple):
     """A row count, with a column's minimum and maximum in those rows."""
 
     rows: int
@@ -104,7 +106,7 @@ class Span(NamedTuple):
     most: int
 
 
-class KeptLake(Lake, Protocol):
+class MaintainedLake(Lake, Protocol):
     """A lake that supports maintenance concurrently with appends and reads."""
 
     def replace(
@@ -115,7 +117,7 @@ class KeptLake(Lake, Protocol):
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
-    ) -> Replaced:
+    ) -> ReplaceResult:
         """Removes the rows for which every condition holds and adds others, in one snapshot.
 
         Older snapshots do not change. ``data``, ``digest`` and errors are as in ``append``. Waits
@@ -139,14 +141,14 @@ class KeptLake(Lake, Protocol):
         """Prevents the removal of any table's files, so that they can be copied."""
         ...
 
-    def spans(self, name: str, column: str) -> list[Span]:
+    def spans(self, name: str, column: str) -> list[ColumnSpan]:
         """Returns value ranges of an integer or time (UTC µs) column without reading rows.
 
         Together they cover all rows; some may be wider than necessary.
         """
         ...
 
-    def compact(self, name: str, told: OnStep | None = None) -> Compacted:
+    def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
         """Merges the small files of each bucket into one sorted file; no row changes.
 
         Raises Conflict while another process replaces, compacts or erases.
@@ -154,8 +156,8 @@ class KeptLake(Lake, Protocol):
         ...
 
     def retain(
-        self, name: str, verdict: Verdict, unfinished: int, told: OnStep | None = None
-    ) -> Freed:
+        self, name: str, verdict: RetentionPlan, unfinished: int, told: OnStep | None = None
+    ) -> CleanupResult:
         """Sets tags, removes snapshots, and removes every file that no snapshot needs.
 
         Snapshots that are being read stay. Files of writes that never finished are removed if they
@@ -166,7 +168,7 @@ class KeptLake(Lake, Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class RetentionRules:
     """How long a table keeps snapshots, unfinished files and rows (None: forever), in µs."""
 
     retention: Retention
@@ -185,26 +187,31 @@ class Rules:
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class MaintenanceResult:
     """The result of maintaining a table. ``busy`` is the reason for any skipped steps."""
 
     table: str
     rows: int = 0
-    compacted: Compacted = Compacted()
+    compacted: CompactionResult = CompactionResult()
     tagged: tuple[str, ...] = ()
-    freed: Freed = Freed()
+    freed: CleanupResult = CleanupResult()
     busy: str = ""
 
 
-def keep(
-    lake: KeptLake, name: str, rules: Rules, needed: Collection[int], now: int, report: OnStep
-) -> Kept:
+def maintain_table(
+    lake: MaintainedLake,
+    name: str,
+    rules: RetentionRules,
+    needed: Collection[int],
+    now: int,
+    report: OnStep,
+) -> MaintenanceResult:
     """Removes old rows, merges files, sets tags and removes snapshots, in this order.
 
     Each step is atomic. ``needed`` snapshots stay, whatever the rules say. If another process is
     working on the table, the remaining steps are left for the next time.
     """
-    removed, compacted = 0, Compacted()
+    removed, compacted = 0, CompactionResult()
     try:
         if old := rules.old_rows(now):
             report("old rows")
@@ -214,9 +221,9 @@ def keep(
             removed = lake.replace(name, old, [], summary={EXPIRED: str(cutoff)}).removed
         report("compact")
         compacted = lake.compact(name, report)
-        verdict = judge(lake.history(name), rules.retention, needed, now)
+        verdict = plan_retention(lake.history(name), rules.retention, needed, now)
         report("retain")
         freed = lake.retain(name, verdict, now - rules.unfinished, report)
     except Conflict as error:
-        return Kept(name, removed, compacted, busy=error.what)
-    return Kept(name, removed, compacted, tuple(sorted(verdict.tags)), freed)
+        return MaintenanceResult(name, removed, compacted, busy=error.what)
+    return MaintenanceResult(name, removed, compacted, tuple(sorted(verdict.tags)), freed)

@@ -15,7 +15,7 @@ from tondo.features.values.dtypes import DType
 
 _PICKS = ("first", "last", "min", "max")
 """The aggregations whose result is the value of one event."""
-_MOST_ORIGINS = 100
+_MAX_ORIGINS = 100
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -58,7 +58,7 @@ class NameScope:
 
     def _origins_of_call(self, call: Call) -> list[ValueOrigin]:
         args = [self.origins(arg) for arg in (call.args[1:] if call.op == "if" else call.args)]
-        if not 0 < math.prod(map(len, args)) <= _MOST_ORIGINS:
+        if not 0 < math.prod(map(len, args)) <= _MAX_ORIGINS:
             return []
         if call.op in ("if", "fill_null"):
             return [origin for arg in args for origin in arg if not _is_null(origin.expr)]

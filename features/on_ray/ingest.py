@@ -17,16 +17,16 @@ from tondo.features.offline.iceberg import IcebergLake, StagedFiles
 from tondo.features.offline.ingest import (
     FUTURE_TOLERANCE,
     IngestReport,
-    Screen,
+    RowValidator,
     dead_letter_table,
     find_duplicates,
     nothing_to_do,
-    open_intake,
+    plan_ingest,
 )
 from tondo.features.offline.known_rows import Ints, known_rows
 from tondo.features.offline.lake import REPEATED
-from tondo.features.offline.lake_place import LakePlace
-from tondo.features.offline.open_schema import Needed
+from tondo.features.offline.lake_place import LakeLocation
+from tondo.features.offline.open_schema import RequiredColumns
 from tondo.features.on_ray.runner import RayRunner
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import Remarks
@@ -34,11 +34,11 @@ from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import Clock, SystemClock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class FileChunk:
     """A chunk of a file to ingest, with the write IDs for its rows and dead letters."""
 
     file: DataFile
@@ -50,7 +50,7 @@ class Piece:
 
 
 @dataclass(frozen=True, slots=True)
-class Staged:
+class StagedChunk:
     """The uncommitted files and row counts of one chunk."""
 
     rows: StagedFiles
@@ -61,16 +61,16 @@ class Staged:
 
 
 def ingest_on_ray(
-    lake_root: str | Path | LakePlace,
+    lake_root: str | Path | LakeLocation,
     source: Source,
     files: Iterable[str | Path],
     *,
     again: bool = False,
     clock: Clock | None = None,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
-    needed: Needed | None = None,
+    needed: RequiredColumns | None = None,
     is_here: bool = False,
 ) -> IngestReport:
     """Adds files to the source's table in one atomic snapshot, like ``ingest``, but on Ray.
@@ -79,12 +79,12 @@ def ingest_on_ray(
     which case nothing is added and no files are left behind.
     """
     lake, paths = IcebergLake(lake_root), [Path(file).absolute() for file in files]
-    intake = open_intake(lake, source, paths, again=again, format=format, needed=needed)
+    intake = plan_ingest(lake, source, paths, again=again, format=format, needed=needed)
     source = intake.source
     if not intake.todo:
         return nothing_to_do(lake, intake)
     latest = (clock or SystemClock()).now() + future_tolerance
-    screen = Screen(source, latest, future_tolerance, intake.is_first)
+    screen = RowValidator(source, latest, future_tolerance, intake.is_first)
     file_parts = [
         (rows, groups)
         for rows in intake.todo
@@ -93,7 +93,7 @@ def ingest_on_ray(
     # No task sees the rows of the others, so uniqueness is decided here.
     duplicates = find_duplicates(lake, screen, [[part] for part in file_parts], again=again)
     pieces = [
-        Piece(rows.file, rows.format, groups, positions)
+        FileChunk(rows.file, rows.format, groups, positions)
         for (rows, groups), positions in zip(file_parts, duplicates, strict=True)
     ]
     stage = partial(stage_piece, lake.place, screen, again)
@@ -120,7 +120,9 @@ def ingest_on_ray(
     return intake.report(counts, snapshot, [result.remarks for result in staged], existing_rows)
 
 
-def stage_piece(location: LakePlace, shared_screen: Screen, again: bool, piece: Piece) -> Staged:
+def stage_piece(
+    location: LakeLocation, shared_screen: RowValidator, again: bool, piece: FileChunk
+) -> StagedChunk:
     """Reads, converts and validates a chunk's rows, and stages them for a later commit.
 
     The screen is copied, because a process may get several pieces with the same one.
@@ -138,7 +140,7 @@ def stage_piece(location: LakePlace, shared_screen: Screen, again: bool, piece: 
         table = dead_letter_table(source)
         lake.create(table)
         letters = lake.stage(table.name, screen.dead, piece.letters_id)
-    return Staged(rows, letters, screen.counts, file.remarks, existing.count)
+    return StagedChunk(rows, letters, screen.counts, file.remarks, existing.count)
 
 
 def _discard(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:

@@ -17,10 +17,10 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import JoinReport, run_join
-from tondo.features.offline.lake_place import LakePlace
+from tondo.features.offline.lake_place import LakeLocation
 from tondo.features.offline.spine import EVENT_TIME
-from tondo.features.system.compute_time import count, measured
-from tondo.features.system.progress import Advance
+from tondo.features.system.compute_time import count, with_compute_time
+from tondo.features.system.progress import ProgressCallback
 
 Work = TypeVar("Work")
 Result = TypeVar("Result")
@@ -33,7 +33,9 @@ class RayRunner:
     ``is_here`` keeps the tasks on this node.
     """
 
-    def __init__(self, job: str, progress: Advance | None = None, *, is_here: bool = False) -> None:
+    def __init__(
+        self, job: str, progress: ProgressCallback | None = None, *, is_here: bool = False
+    ) -> None:
         self._job = job
         self._progress = progress
         self._options: dict[str, Any] = {}
@@ -53,17 +55,17 @@ class RayRunner:
             return []
         name = f"{self._job}:{stage}".replace(" ", "-")
         dataset = ray.data.range(len(work), override_num_blocks=len(work))
-        run = _named(name, task, list(work))
+        run = _batch_function(name, task, list(work))
         dataset = dataset.map_batches(run, batch_size=None, **self._options)
         dataset.set_name(name)
-        indexed_results = sorted(self._answers(stage, dataset, len(work)), key=itemgetter(0))
+        indexed_results = sorted(self._iter_results(stage, dataset, len(work)), key=itemgetter(0))
         results = [result for _, result in indexed_results]
         for result in results:
             if isinstance(result, TondoError):
                 raise result
         return results
 
-    def _answers(self, stage: str, dataset: Any, total: int) -> Iterator[tuple[int, Any]]:
+    def _iter_results(self, stage: str, dataset: Any, total: int) -> Iterator[tuple[int, Any]]:
         for done, row in enumerate(dataset.iter_rows(), 1):
             result, compute_time = cloudpickle.loads(row["result"])
             count(compute_time)
@@ -72,19 +74,19 @@ class RayRunner:
                 self._progress(f"{self._job} {stage}", done, total)
 
 
-def _named(name: str, task: Callable[[Any], Any], work: list[Any]) -> Callable[[Any], Any]:
+def _batch_function(name: str, task: Callable[[Any], Any], work: list[Any]) -> Callable[[Any], Any]:
     def run(batch: dict[str, Any]) -> dict[str, Any]:
         # As bytes, because Ray Data would try to convert the results to Arrow columns. Objects as
         # items of a dataset take three times as long.
         pieces = (work[int(index)] for index in batch["id"])
-        results = [cloudpickle.dumps(measured(_answer)(task, piece)) for piece in pieces]
+        results = [cloudpickle.dumps(with_compute_time(_run_task)(task, piece)) for piece in pieces]
         return {"id": batch["id"], "result": results}
 
     run.__name__ = run.__qualname__ = name
     return run
 
 
-def _answer(task: Callable[[Any], Any], piece: Any) -> Any:
+def _run_task(task: Callable[[Any], Any], piece: Any) -> Any:
     """Runs a task, returning any TondoError as a value so that Ray does not wrap it and retry."""
     try:
         return task(piece)
@@ -94,14 +96,14 @@ def _answer(task: Callable[[Any], Any], piece: Any) -> Any:
 
 def join_on_ray(
     plan: ServicePlan,
-    lake_root: str | Path | LakePlace,
+    lake_root: str | Path | LakeLocation,
     spine: pa.Table | str | Path,
     time_column: str = EVENT_TIME,
     *,
     inclusive: bool = False,
     out: str | Path,
     snapshots: dict[str, int] | None = None,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     exchange: str = "",
 ) -> JoinReport:
     """Runs a point-in-time join on the Ray cluster, with the same result as ``join_local``.

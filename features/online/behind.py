@@ -16,12 +16,14 @@ from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.online.served import Position
 
-Pieces: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
+ChunkReader: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Returns the given columns of all events, in one or more chunks that fit in memory."""
 NEVER = 1 << 62
 
 
-def events_behind(views: Sequence[ViewPlan], keys: Sequence[pa.Table], pieces: Pieces) -> pa.Table:
+def load_entity_events(
+    views: Sequence[ViewPlan], keys: Sequence[pa.Table], pieces: ChunkReader
+) -> pa.Table:
     """Returns the given entities' events with their log offsets, and all events with the same ids.
 
     All ``views`` share one source, and ``keys`` lists each view's entities. Duplicates are included
@@ -61,7 +63,7 @@ def _entity_filter(view: ViewPlan, keys: pa.Table) -> Callable[[pa.Table], Mask]
     return belongs
 
 
-class Gap:
+class FreshnessGap:
     """Measures, per request, the age of the oldest event missing from the served position."""
 
     def __init__(self, positions: Sequence[Position]) -> None:

@@ -6,7 +6,7 @@ import threading
 from dataclasses import dataclass, field
 from zlib import crc32
 
-from tondo.features.algebra.finishing import Finished
+from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.durations import FOREVER
 from tondo.features.online.served import NOWHERE, Position
@@ -15,7 +15,7 @@ from tondo.features.online.store import Origin, Version
 CacheKey = tuple[int, bytes]
 """A view's number in its plan, and an entity's key."""
 
-_NEGATIVE_SHARE = 10
+_NEGATIVE_TTL_DIVISOR = 10
 _JITTER = 1_024
 _NO_VERSION = (0, NEVER)
 
@@ -29,16 +29,16 @@ class Memo:
     """
 
     starts: list[int]
-    parts: list[list[Finished]]
+    parts: list[list[ValueAndState]]
     since: int
     until: int
     begins: int
     ends: int
-    values: list[Finished]
+    values: list[ValueAndState]
 
 
 @dataclass(slots=True)
-class Entry:
+class CachedEntity:
     """An entity's decoded cells in one view, with their position and fetch time (µs).
 
     ``floor``: query times must be later than this (µs), because the cells have events up to it.
@@ -81,11 +81,11 @@ class CellCache:
         self.is_used = ttl_us > 0
         self._life = ttl_us
         self._capacity = capacity
-        self._entries: dict[CacheKey, Entry] = {}
+        self._entries: dict[CacheKey, CachedEntity] = {}
         self._current: dict[int, tuple[int, int]] = {}
         self._lock = threading.Lock()
 
-    def fresh(self, key: CacheKey, now: int, q: int) -> Entry | None:
+    def fresh(self, key: CacheKey, now: int, q: int) -> CachedEntity | None:
         """Returns the entry if it has not expired and is valid for the query time ``q``."""
         entry = self._entries.get(key)
         if entry is None or not entry.fetched <= now < entry.expires or q <= entry.floor:
@@ -93,7 +93,7 @@ class CellCache:
         number, cut = self._current.get(key[0], _NO_VERSION)
         return entry if entry.position.version == number or q < cut else None
 
-    def any(self, key: CacheKey) -> Entry | None:
+    def any(self, key: CacheKey) -> CachedEntity | None:
         """The entry, even if it has expired."""
         return self._entries.get(key)
 
@@ -101,7 +101,7 @@ class CellCache:
         """Records a view's current version; call it before the view's first ``put``."""
         self._current[view] = version.number, version.cut
 
-    def put(self, key: CacheKey, entry: Entry, stale_from: int = FOREVER) -> None:
+    def put(self, key: CacheKey, entry: CachedEntity, stale_from: int = FOREVER) -> None:
         """Caches an entry. The view's current version must already be recorded.
 
         It expires at ``stale_from`` (µs), when it becomes too old for the service, unless it was
@@ -109,7 +109,7 @@ class CellCache:
         """
         if not self.is_used:
             return
-        ttl_us = life_of(self._life, key[1], is_known=bool(entry.cells))
+        ttl_us = jittered_ttl(self._life, key[1], is_known=bool(entry.cells))
         entry.expires = entry.fetched + ttl_us
         if entry.origin is not None:
             entry.expires = min(entry.expires, entry.origin.until)
@@ -122,12 +122,12 @@ class CellCache:
             self._entries[key] = entry
 
 
-def life_of(ttl_us: int, key: bytes, *, is_known: bool, spread: int = 10) -> int:
+def jittered_ttl(ttl_us: int, key: bytes, *, is_known: bool, spread: int = 10) -> int:
     """Returns the TTL for an entity's cells: ``ttl_us``, reduced by up to 1 / ``spread``.
 
     The jitter depends on the key: entities that were read together expire at different times, but
     all cells of one entity expire together. Absent entities are kept for a tenth as long, because
     they can appear at any time.
     """
-    ttl_us = ttl_us if is_known else ttl_us // _NEGATIVE_SHARE
+    ttl_us = ttl_us if is_known else ttl_us // _NEGATIVE_TTL_DIVISOR
     return ttl_us - ttl_us * (crc32(key) % _JITTER) // (spread * _JITTER)

@@ -30,7 +30,7 @@ class TailFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class VersionEntry:
     """One version and its pieces; ``heads`` are by partition, None if nothing was written."""
 
     version: Version
@@ -39,14 +39,14 @@ class Entry:
     published: bool = False
 
 
-Entries = tuple[Entry, ...]
+Entries = tuple[VersionEntry, ...]
 """A view's versions: the current one, then others that were published, then the rest."""
 
 
-def entry_of(entries: Entries, version: Version) -> Entry:
+def entry_of(entries: Entries, version: Version) -> VersionEntry:
     """A version's entry, or a new one without files."""
     existing = (entry for entry in entries if entry.version == version)
-    return next(existing, Entry(version, heads=(None,) * version.partitions))
+    return next(existing, VersionEntry(version, heads=(None,) * version.partitions))
 
 
 def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
@@ -67,7 +67,7 @@ def with_head(entries: Entries, version: Version, partition: int, name: str) -> 
     return _put(entries, dataclasses.replace(entry, heads=heads))
 
 
-def promoted(entries: Entries, version: Version) -> Entries:
+def with_current_version(entries: Entries, version: Version) -> Entries:
     """Returns the entries with ``version`` as current, dropping older versions without a tail.
 
     Raises NotFound if it has no tail.
@@ -82,9 +82,9 @@ def promoted(entries: Entries, version: Version) -> Entries:
     return (current, *(e for e in others if e.version != version))
 
 
-def dropped(entries: Entries, version: Version) -> Entries:
+def without_version(entries: Entries, version: Version) -> Entries:
     """Returns the entries without ``version``. Raises Conflict if it is the current version."""
-    if published(entries)[:1] == (version,):
+    if published_versions(entries)[:1] == (version,):
         raise Conflict(
             f"version {version.number} of {version.view} is the current version",
             "Publish another version before you drop it.",
@@ -92,14 +92,14 @@ def dropped(entries: Entries, version: Version) -> Entries:
     return tuple(entry for entry in entries if entry.version != version)
 
 
-def published(entries: Entries) -> tuple[Version, ...]:
+def published_versions(entries: Entries) -> tuple[Version, ...]:
     """The versions that were published, the current one first."""
     return tuple(entry.version for entry in entries if entry.published)
 
 
-def files(entries: Iterable[Entry]) -> set[str]:
+def files(entries: Iterable[VersionEntry]) -> set[str]:
     """The names of all files that are in use."""
-    return {name for entry in entries for name in names_of(entry)}
+    return {name for entry in entries for name in piece_names(entry)}
 
 
 def encode(entries: Entries) -> bytes:
@@ -116,7 +116,7 @@ def decode(raw: bytes) -> Entries:
             "Materialize the view into an empty online store.",
         )
     return tuple(
-        Entry(
+        VersionEntry(
             Version(**item["version"]),
             TailFile(**item["tail"]) if item["tail"] else None,
             tuple(item["heads"]),
@@ -126,13 +126,13 @@ def decode(raw: bytes) -> Entries:
     )
 
 
-def names_of(entry: Entry) -> list[str]:
+def piece_names(entry: VersionEntry) -> list[str]:
     """The names of a version's pieces, the tail first."""
     tail = [entry.tail.name] if entry.tail else []
     return tail + [name for name in entry.heads if name]
 
 
-def _put(entries: Entries, entry: Entry) -> Entries:
+def _put(entries: Entries, entry: VersionEntry) -> Entries:
     if all(other.version != entry.version for other in entries):
         return (*entries, entry)
     return tuple(entry if other.version == entry.version else other for other in entries)

@@ -10,7 +10,7 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
-from tondo.features.online.cache import Entry
+from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
 from tondo.features.online.views import ViewReader
@@ -33,7 +33,7 @@ class CellErrors:
             return
         reader, slots = ViewReader(self._plan), ViewAlgebra(self._plan.view).slots
         for cell in cells:
-            entry = Entry((OpenCell(slots, cell[1]),), NOWHERE, NEVER, NEVER, self._cut)
+            entry = CachedEntity((OpenCell(slots, cell[1]),), NOWHERE, NEVER, NEVER, self._cut)
             for name, value in zip(reader.names, reader.values(entry, self._cut), strict=True):
                 if value[1] == "error":
                     self._errors[f"{self._plan.role}:{name}"] += 1

@@ -23,19 +23,25 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Lake
-from tondo.features.online.behind import NEVER, Gap, Pieces, events_behind, offset_of
-from tondo.features.online.log_cut import events_of_cut
+from tondo.features.online.behind import (
+    NEVER,
+    ChunkReader,
+    FreshnessGap,
+    load_entity_events,
+    offset_of,
+)
+from tondo.features.online.log_cut import events_for_cut
 from tondo.features.online.rejoined import Rejoin
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.values.windows import hop_of
 
 AT = "__at"
-_BEFORE = -(1 << 62)
-_PLACE = [PARTITION, OFFSET]
+_MIN_TIME = -(1 << 62)
+_POSITION_COLUMNS = [PARTITION, OFFSET]
 
 
 @dataclass(frozen=True, slots=True)
-class Logged:
+class LoggedRows:
     """Rows that were served: keys, request fields and ``AT`` as a spine, values by output column.
 
     ``positions`` are by role, one for each row. ``checked`` marks, by output column, the values
@@ -70,7 +76,7 @@ class Comparison:
         """The number of rows with a value on both sides; ``smape`` is the mean over them."""
         return self.rows - self.both_null - self.served_null - self.recomputed_null
 
-    def with_more(self, other: Comparison) -> Comparison:
+    def combine(self, other: Comparison) -> Comparison:
         """Combines two comparisons of the same column over different rows."""
         smape = self.smape * self.pairs + other.smape * other.pairs
         counts = ("rows", "both_null", "served_null", "recomputed_null", "different")
@@ -110,15 +116,15 @@ class ConsistencyReport:
         return sum(c.mismatches for c in self.at_time)
 
 
-def _as_they_are(_source: Source, events: pa.Table, _cut: int) -> pa.Table:
+def _skip_rejoin(_source: Source, events: pa.Table, _cut: int) -> pa.Table:
     return events
 
 
 def check_consistency(
     plan: ServicePlan,
     sources: Mapping[str, pa.Table],
-    logged: Logged,
-    rejoin: Rejoin = _as_they_are,
+    logged: LoggedRows,
+    rejoin: Rejoin = _skip_rejoin,
 ) -> ConsistencyReport:
     """Compares served rows with values recomputed at their positions and at request time.
 
@@ -126,28 +132,28 @@ def check_consistency(
     contain every event that a position includes.
     """
 
-    def pieces(table: pa.Table) -> Pieces:
+    def pieces(table: pa.Table) -> ChunkReader:
         return lambda columns: [table.select(columns)]
 
-    return check_in_pieces(plan, {name: pieces(t) for name, t in sources.items()}, logged, rejoin)
+    return check_in_chunks(plan, {name: pieces(t) for name, t in sources.items()}, logged, rejoin)
 
 
-def check_in_pieces(
+def check_in_chunks(
     plan: ServicePlan,
-    sources: Mapping[str, Pieces],
-    logged: Logged,
-    rejoin: Rejoin = _as_they_are,
+    sources: Mapping[str, ChunkReader],
+    logged: LoggedRows,
+    rejoin: Rejoin = _skip_rejoin,
 ) -> ConsistencyReport:
     """Checks consistency against sources of any size, loading only the served entities' events."""
     events, gaps = dict[str, pa.Table](), []
     for name, pieces in sources.items():
         views = [view for view in plan.views if view.view.source.name == name]
         keys = [key_table(view, logged.spine, AT, 0) for view in views]
-        events[name] = events_behind(views, keys, pieces)
+        events[name] = load_entity_events(views, keys, pieces)
         gaps += _gaps(views, pieces, logged)
     events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
-    at_position = recomputed(plan, events_by_role, logged, rejoin)
-    visible = {name: table.drop_columns(_PLACE) for name, table in events.items()}
+    at_position = recompute_outputs(plan, events_by_role, logged, rejoin)
+    visible = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
     at_time = join_in_memory(plan, visible, logged.spine, AT)
     return ConsistencyReport(
         rows=logged.spine.num_rows,
@@ -159,21 +165,24 @@ def check_in_pieces(
     )
 
 
-def _gaps(views: Sequence[ViewPlan], pieces: Pieces, logged: Logged) -> list[Ints]:
+def _gaps(views: Sequence[ViewPlan], pieces: ChunkReader, logged: LoggedRows) -> list[Ints]:
     """Returns each view's freshness gap (µs) per request."""
-    gaps, source = [Gap(logged.positions[view.role]) for view in views], views[0].view.source
+    gaps, source = (
+        [FreshnessGap(logged.positions[view.role]) for view in views],
+        views[0].view.source,
+    )
     if any(gap.is_streamed for gap in gaps):
-        for events in pieces([source.available_at, *_PLACE]):
+        for events in pieces([source.available_at, *_POSITION_COLUMNS]):
             for gap in gaps:
                 gap.look(events, source)
     return [gap.before(micros(logged.spine.column(AT))) for gap in gaps]
 
 
-def recomputed(
+def recompute_outputs(
     plan: ServicePlan,
     events: Mapping[str, pa.Table],
-    logged: Logged,
-    rejoin: Rejoin = _as_they_are,
+    logged: LoggedRows,
+    rejoin: Rejoin = _skip_rejoin,
 ) -> pa.Table:
     """The outputs of all rows, from exactly the events that their positions include.
 
@@ -182,21 +191,19 @@ def recomputed(
     stored = {}
     for view in plan.views:
         positions = logged.positions[view.role]
-        features = at_positions(view, events[view.role], logged.spine, positions, rejoin)
+        features = features_at_positions(view, events[view.role], logged.spine, positions, rejoin)
         stored[view.role] = stored_table(plan, view, features)
     return assemble(plan, logged.spine, AT, stored)
 
 
-def together(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
+def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
     """Merges reports, adding up the counts for each column."""
     at_position: dict[str, Comparison] = {}
     at_time: dict[str, Comparison] = {}
     for report in reports:
         for sums, new in ((at_position, report.at_position), (at_time, report.at_time)):
             for item in new:
-                sums[item.column] = (
-                    sums[item.column].with_more(item) if item.column in sums else item
-                )
+                sums[item.column] = sums[item.column].combine(item) if item.column in sums else item
     return ConsistencyReport(
         rows=sum(report.rows for report in reports),
         at_position=tuple(at_position.values()),
@@ -205,12 +212,12 @@ def together(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
     )
 
 
-def at_positions(
+def features_at_positions(
     view: ViewPlan,
     events: pa.Table,
     spine: pa.Table,
     positions: Sequence[Position],
-    rejoin: Rejoin = _as_they_are,
+    rejoin: Rejoin = _skip_rejoin,
 ) -> AsOf:
     """A view's features for every row, from exactly the events that its position includes."""
     keys = key_table(view, spine, AT, 0)
@@ -219,10 +226,12 @@ def at_positions(
     values: dict[str, list[pa.Array]] = {name: [] for name in view.features}
     errors: dict[str, list[Mask]] = {name: [] for name in view.features}
     order: list[Ints] = []
-    for cut, rows in _by_cut(positions):
-        version_events = rejoin(view.view.source, events_of_cut(events, view.view.source, cut), cut)
-        for part in _rounds(keys, view, rows, positions):
-            since = _known_from(version_events, view, keys, part, positions, cut)
+    for cut, rows in _group_by_cut(positions):
+        version_events = rejoin(
+            view.view.source, events_for_cut(events, view.view.source, cut), cut
+        )
+        for part in _monotonic_groups(keys, view, rows, positions):
+            since = _visible_from(version_events, view, keys, part, positions, cut)
             visible = np.flatnonzero(since < NEVER)
             part_keys = keys.take(pa.array(part))
             visible_events = version_events.take(pa.array(visible))
@@ -239,7 +248,7 @@ def at_positions(
     return AsOf(columns, {name: mask for name, mask in masks.items() if mask.any()})
 
 
-def compare(column: str, logged: Logged, recomputed: pa.ChunkedArray) -> Comparison:
+def compare(column: str, logged: LoggedRows, recomputed: pa.ChunkedArray) -> Comparison:
     """Compares one output column. Floats must be equal to the last bit; NaN equals NaN."""
     mask = pa.array(logged.checked[column])
     served = logged.values[column].filter(mask)
@@ -258,12 +267,12 @@ def compare(column: str, logged: Logged, recomputed: pa.ChunkedArray) -> Compari
     )
 
 
-def _by_cut(positions: Sequence[Position]) -> list[tuple[int, Ints]]:
+def _group_by_cut(positions: Sequence[Position]) -> list[tuple[int, Ints]]:
     cuts = np.array([p.cut for p in positions], dtype=np.int64)
     return [(int(cut), np.flatnonzero(cuts == cut)) for cut in np.unique(cuts)]
 
 
-def _rounds(
+def _monotonic_groups(
     keys: pa.Table, view: ViewPlan, rows: Ints, positions: Sequence[Position]
 ) -> list[Ints]:
     """Groups of rows in which, for every entity, a later row never has an earlier position.
@@ -291,7 +300,7 @@ def _chain(ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int,
     return len(ends) - 1
 
 
-def _known_from(
+def _visible_from(
     events: pa.Table,
     view: ViewPlan,
     keys: pa.Table,
@@ -307,7 +316,7 @@ def _known_from(
     row_codes, event_codes, *_ = entity_codes(row_keys, event_keys)
     at = numbers_of(keys.column("__as_of").combine_chunks())[rows]
     order = np.lexsort((at, row_codes))
-    since = np.full(events.num_rows, _BEFORE, dtype=np.int64)
+    since = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)
     head = micros(events.column(view.view.source.available_at)) >= cut
     partition = numbers_of(events.column(PARTITION).combine_chunks())
     offset = numbers_of(events.column(OFFSET).combine_chunks())
@@ -361,7 +370,7 @@ def _smape(a: pa.Array, b: pa.Array, both: Mask) -> float:
     return float(terms.mean())
 
 
-def comparable(plan: ServicePlan, lake: Lake, logged: Logged, now: int) -> Logged:
+def comparable_rows(plan: ServicePlan, lake: Lake, logged: LoggedRows, now: int) -> LoggedRows:
     """Excludes served rows that can no longer be recomputed offline from the check.
 
     A row is excluded if source events were replaced after its view was materialized, or if its
@@ -369,20 +378,20 @@ def comparable(plan: ServicePlan, lake: Lake, logged: Logged, now: int) -> Logge
     """
     is_in_lake = np.ones(logged.spine.num_rows, dtype=bool)
     for view in plan.views:
-        is_in_lake &= _is_unchanged(view, lake, logged) & _is_kept(view, logged, now)
+        is_in_lake &= _is_unchanged(view, lake, logged) & _is_retained(view, logged, now)
     checked = {name: mask & is_in_lake for name, mask in logged.checked.items()}
     return replace(logged, checked=checked)
 
 
-def _is_unchanged(view: ViewPlan, lake: Lake, logged: Logged) -> Mask:
+def _is_unchanged(view: ViewPlan, lake: Lake, logged: LoggedRows) -> Mask:
     if view.view.source.at is not None:  # nothing records which of its rows were replaced
         return np.ones(logged.spine.num_rows, dtype=bool)
-    replaced = int(lake.describe(view.view.source.table).summary.get(REPLACED, _BEFORE))
+    replaced = int(lake.describe(view.view.source.table).summary.get(REPLACED, _MIN_TIME))
     positions = logged.positions[view.role]
     return np.array([p.cut > replaced or p == NOWHERE for p in positions], dtype=bool)
 
 
-def _is_kept(view: ViewPlan, logged: Logged, now: int) -> Mask:
+def _is_retained(view: ViewPlan, logged: LoggedRows, now: int) -> Mask:
     at, retention = micros(logged.spine.column(AT)), view.view.source.keep
     if retention is None:
         return np.ones(len(at), dtype=bool)

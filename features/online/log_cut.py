@@ -6,16 +6,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import counting, event_ids, id_codes, micros
+from tondo.features.algebra.view import event_ids, id_codes, micros, valid_events
 from tondo.features.batch.queries import numbers_of
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import OFFSET, PARTITION
 
 
-def events_of_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
+def events_for_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
     """Returns the tail and head events for a cut, deduplicated by id; tail events take priority."""
     available = micros(events.column(source.available_at))
-    tail = counting(events.filter(pa.array(available < cut)), source)
+    tail = valid_events(events.filter(pa.array(available < cut)), source)
     streamed = events.column(OFFSET).is_valid().to_numpy()
     head = events.filter(pa.array((available >= cut) & streamed))
     if source.event_id is not None:

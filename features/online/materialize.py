@@ -10,26 +10,26 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import counting, event_ids
+from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.offline.events import LakeEvents, events_of
-from tondo.features.offline.exchange import Place
-from tondo.features.offline.join import held, in_this_process
-from tondo.features.offline.lake import OFFSET, Condition, Lake, matching
+from tondo.features.offline.exchange import ExchangePath
+from tondo.features.offline.join import pin_snapshots, thread_runner
+from tondo.features.offline.lake import OFFSET, Condition, Lake, filter_rows
 from tondo.features.offline.outputs import scratch_in
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell, OnlineStore, Version
 from tondo.features.online.tail_cells import in_blocks, staged_cells, tail_cells
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 StartHead = Callable[[Version], None]
-KEPT = 2
+RETAINED_VERSIONS = 2
 """The number of versions retained per view: the current one, and one for rollback."""
 
 
 @dataclass(frozen=True, slots=True)
-class Materialized:
+class MaterializeOutcome:
     """A version that was materialized, and the number of its entities.
 
     ``left_out`` counts the events that are in neither its tail nor a head: they came from files
@@ -54,11 +54,11 @@ def materialize(
     *,
     now: int,
     start_heads: StartHead | None = None,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     run: Runner | None = None,
-    scratch: Place | None = None,
+    scratch: ExchangePath | None = None,
     inspect: Callable[[Iterator[Cell]], Iterator[Cell]] = iter,
-) -> Materialized:
+) -> MaterializeOutcome:
     """Writes the tail of everything available before ``cut`` (UTC µs) and publishes it.
 
     Events that do not fit in memory are spilled to ``scratch`` and processed by tasks that ``run``
@@ -78,10 +78,10 @@ def materialize(
     partitions = 0 if source.stream is None else source.partitions
     version = Version(view_id(view), number, cut, partitions, snapshot)
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
-    with held(lake, {source.table: snapshot}):
-        skipped = _only_in_files(view, lake, snapshot, cut) if partitions else 0
+    with pin_snapshots(lake, {source.table: snapshot}):
+        skipped = _count_file_only_events(view, lake, snapshot, cut) if partitions else 0
         with scratch_in(scratch) as folder:
-            run = run or in_this_process(progress, job="materialize")
+            run = run or thread_runner(progress, job="materialize")
             cells = cells_before(view, lake, snapshot, cut, folder, run, progress)
             keys = store.write_tail(version, inspect(cells))
         if start_heads is not None and partitions:
@@ -94,12 +94,12 @@ def materialize(
                 f"another materialization of view {view.name!r} ran at the same time",
                 "Wait for it to finish, then materialize the view again if you need a later cut.",
             ) from None
-    for old in store.versions(version.view)[KEPT:]:
+    for old in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old)
-    return Materialized(version, keys, skipped)
+    return MaterializeOutcome(version, keys, skipped)
 
 
-def _only_in_files(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
+def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
     """The number of events that became available at the cut (UTC µs) or later and are in no log."""
     source = view.source
     names = (source.event_time, source.available_at, *source.id_columns, OFFSET)
@@ -111,7 +111,7 @@ def _only_in_files(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> in
             streamed = pc.is_valid(piece.column(OFFSET))
             yield piece.filter(streamed if are_streamed else pc.invert(streamed))
 
-    file_events = counting(pa.concat_tables(events(are_streamed=False)), source)
+    file_events = valid_events(pa.concat_tables(events(are_streamed=False)), source)
     if source.id_columns and file_events.num_rows:
         for piece in events(are_streamed=True):
             streamed_ids = event_ids(piece, source).drop_null()
@@ -140,17 +140,17 @@ def cells_before(
     cut: int,
     folder: str,
     run: Runner,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
 ) -> Iterator[Cell]:
     """A cell for every entity with events before a cut (UTC µs), in the order of the keys."""
     blocks = in_blocks(pieces_before(view, lake, snapshot, cut))
     first, second = next(blocks), next(blocks, None)
     if second is None:
-        return tail_cells(view, counting(first, view.source), cut, progress)
+        return tail_cells(view, valid_events(first, view.source), cut, progress)
     return staged_cells(view, itertools.chain([first, second], blocks), cut, folder, run)
 
 
-def events_of_entity(
+def entity_events(
     view: FeatureView, lake: Lake, snapshot: int, cut: int, key: Sequence[Any]
 ) -> pa.Table:
     """Returns an entity's valid events available before a cut (UTC µs); none for a null key."""
@@ -160,15 +160,15 @@ def events_of_entity(
     where = [Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)]
     events = pa.concat_tables(pieces_before(view, lake, snapshot, cut, where))
     if not source.id_columns:
-        return counting(events, source)
+        return valid_events(events, source)
     ids = event_ids(events, source)
     unique_ids = ids.unique().drop_null()
     if not len(unique_ids):
-        return counting(events, source)
+        return valid_events(events, source)
     # Only one event per id counts, and it may belong to another entity.
     duplicates = (
         piece.filter(pc.is_in(event_ids(piece, source), value_set=unique_ids))
         for piece in pieces_before(view, lake, snapshot, cut)
     )
     candidates = pa.concat_tables([events.filter(ids.is_null()), *duplicates])
-    return matching(counting(candidates, source), where)
+    return filter_rows(valid_events(candidates, source), where)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, TailFile
-from tondo.features.online.store import Cell, EntityKey, Found, Head, OnlineStore, Version
+from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
 
 
 class MemoryStore(OnlineStore):
@@ -47,12 +47,14 @@ class MemoryStore(OnlineStore):
 
     def publish(self, version: Version) -> None:
         with self._lock:
-            self._change(version.view, lambda entries: catalog.promoted(entries, version))
+            self._change(
+                version.view, lambda entries: catalog.with_current_version(entries, version)
+            )
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        return catalog.published(self._entries.get(view, ()))
+        return catalog.published_versions(self._entries.get(view, ()))
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         with self._lock:
             return [self._find(view, key, at) for view, key in entities]
 
@@ -71,7 +73,7 @@ class MemoryStore(OnlineStore):
 
     def drop(self, version: Version) -> None:
         with self._lock:
-            self._change(version.view, lambda entries: catalog.dropped(entries, version))
+            self._change(version.view, lambda entries: catalog.without_version(entries, version))
 
     def _change(self, view: str, change: Callable[[Entries], Entries]) -> None:
         before = self._entries.get(view, ())
@@ -79,15 +81,15 @@ class MemoryStore(OnlineStore):
         for name in catalog.files(before) - catalog.files(after):
             del self._pieces[name]
 
-    def _find(self, view: str, key: bytes, at: int) -> Found:
+    def _find(self, view: str, key: bytes, at: int) -> EntityCells:
         entries = self._entries.get(view, ())
-        version = catalog.version_at(catalog.published(entries), at)
+        version = catalog.version_at(catalog.published_versions(entries), at)
         if version is None:
-            return Found()
+            return EntityCells()
         entry, initial = catalog.entry_of(entries, version), Head(0, None, version.cut)
         assert entry.tail is not None, "a version is published with its tail"
         tail = self._pieces[entry.tail.name].get(key)
         heads = tuple(self._pieces.get(name, {}).get(key) for name in entry.heads)
-        return Found(
+        return EntityCells(
             version, tail, heads, tuple(self._positions.get(n, initial) for n in entry.heads)
         )

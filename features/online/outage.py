@@ -11,24 +11,26 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from tondo.features.algebra.finishing import Finished
+from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.language.derivation import read_features
-from tondo.features.online.cache import Entry
+from tondo.features.online.cache import CachedEntity
 from tondo.features.online.store import OnlineReads
 from tondo.features.online.views import UNKNOWN, ViewReader
 
-BRIDGED = HOUR
+OUTAGE_GRACE_US = HOUR
 """The maximum age (µs) of cached features in an outage, if ``max_staleness`` is not set.
 
 Most outages are shorter. After a longer one a model may do better without the old values.
 """
-_OLDEST = 7 * DAY
+_MAX_SNAPSHOT_AGE = 7 * DAY
 
 
-def snapshot_entry(snapshot: OnlineReads, view: ViewReader, key: bytes, q: int) -> Entry | None:
+def snapshot_entry(
+    snapshot: OnlineReads, view: ViewReader, key: bytes, q: int
+) -> CachedEntity | None:
     """Reads an entity from the snapshot for query time ``q`` (µs); None if it is unavailable.
 
     The snapshot must have been taken before that time, and at most a week before.
@@ -36,12 +38,14 @@ def snapshot_entry(snapshot: OnlineReads, view: ViewReader, key: bytes, q: int) 
     with suppress(Unavailable, DamagedData):
         (cells,) = snapshot.read([(view.id, key)], q)
         version = None if cells is None else cells.version
-        if cells is not None and version is not None and 0 <= q - version.cut <= _OLDEST:
+        if cells is not None and version is not None and 0 <= q - version.cut <= _MAX_SNAPSHOT_AGE:
             return view.decode(cells, q)
     return None
 
 
-def still_known(view: ViewReader, values: Sequence[Finished], silence: int) -> Sequence[Finished]:
+def mask_missed_windows(
+    view: ViewReader, values: Sequence[ValueAndState], silence: int
+) -> Sequence[ValueAndState]:
     """Marks values as unknown if their window is shorter than the outage of ``silence`` µs.
 
     Such a window would otherwise look as if it had no events.
@@ -50,7 +54,7 @@ def still_known(view: ViewReader, values: Sequence[Finished], silence: int) -> S
     return [v if span >= silence else UNKNOWN for v, span in zip(values, spans, strict=True)]
 
 
-def values_then(view: ViewReader, entry: Entry, q: int) -> Sequence[Finished]:
+def snapshot_values(view: ViewReader, entry: CachedEntity, q: int) -> Sequence[ValueAndState]:
     """The values of an entity at the time of its snapshot, except those that expired since."""
     try:
         then = view.values(entry, max(entry.floor + 1, entry.through))
@@ -97,9 +101,9 @@ class Substitution:
             if views & old and states[index] != "error":
                 substitute = "snapshot"
             elif views & late and states[index] != "error":
-                substitute = self._late(index, values, states, default)
+                substitute = self._apply_stale_policy(index, values, states, default)
             elif states[index] != "error" and (
-                views & overdue or (unheard and self._is_blind(index, unheard))
+                views & overdue or (unheard and self._has_missed_window(index, unheard))
             ):
                 substitute = "stale"
             elif states[index] == "error" and default is not None:
@@ -107,11 +111,13 @@ class Substitution:
             substitutes.append(substitute)
         return substitutes
 
-    def _is_blind(self, index: int, silences: Mapping[int, int]) -> bool:
+    def _has_missed_window(self, index: int, silences: Mapping[int, int]) -> bool:
         """Whether an output's source has been silent for longer than its window."""
         return any(silences.get(j, 0) > span for j, span in self._spans[index].items())
 
-    def _late(self, number: int, values: list[Any], states: list[str], default: Any) -> str:
+    def _apply_stale_policy(
+        self, number: int, values: list[Any], states: list[str], default: Any
+    ) -> str:
         if not self._default_when_stale:
             values[number], states[number] = None, "error"
             return "none"

@@ -7,30 +7,30 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from tondo.features.algebra.finishing import Finished
+from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import outage
-from tondo.features.online.cache import CellCache, Entry
+from tondo.features.online.cache import CachedEntity, CellCache
 from tondo.features.online.outage import Substitution
-from tondo.features.online.served import Group, Known, Position, Served, ServedMany
-from tondo.features.online.store import Found, OnlineReads
+from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
+from tondo.features.online.store import EntityCells, OnlineReads
 from tondo.features.online.views import Row, ViewReader, add_derived, request_features, splitter
 from tondo.features.system.clock import Clock
 
-HEARD = 30 * SECOND
+MIN_SILENCE_US = 30 * SECOND
 """A source is considered silent only after this long (µs); idle ones report every 10 to 20 s."""
-Entries = list[tuple[Entry | None, str]]
+Entries = list[tuple[CachedEntity | None, str]]
 """A row's entry in each view, with the tier that it came from."""
-_MANY = 32
+_MIN_BATCH_ROWS = 32
 """Below this many rows, reading row by row is faster than grouping by entity."""
 CACHED, FETCHED, OVERDUE, SNAPSHOT = "L1", "store", "L1, past its life", "snapshot"
 UNKNOWN = "none"
-Part = tuple[list[Finished], Position, tuple[str, int]]
+ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
 """An entity's values in one view, their position, and their cache tier and age."""
-LookUp = Callable[[int, Row], Part | None]
+LookUp = Callable[[int, Row], ViewResult | None]
 """Returns a row's result for the view with this index, or None on a cache miss."""
 
 
@@ -69,25 +69,31 @@ class FeatureReader:
         self._derived = request_features(plan.requests, indexes)
         self._split = splitter([indexes[output.ref] for output in plan.outputs])
         spans = (min(view.windows.values(), default=FOREVER) for view in self._views)
-        self._spans = [max(span, HEARD) for span in spans]
+        self._spans = [max(span, MIN_SILENCE_US) for span in spans]
         allowed = FOREVER if plan.max_staleness is None else plan.max_staleness
         self._fresh_for = [min(span, allowed) for span in self._spans]
         self._substitution = Substitution(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
-        self._many: ManyReader | None = None
+        self._batch_reader: BatchFeatureReader | None = None
         with suppress(KeyError):
-            self._many = ManyReader(plan, self._views)
+            self._batch_reader = BatchFeatureReader(plan, self._views)
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         """Returns one result per row at its query time (UTC µs), even if the store fails."""
         moments = q if self._is_replay else [self._clock.now()] * len(q)
-        if len(rows) >= _MANY and self._many is not None and q.count(q[0]) == len(q):
+        if (
+            len(rows) >= _MIN_BATCH_ROWS
+            and self._batch_reader is not None
+            and q.count(q[0]) == len(q)
+        ):
             moment, at = moments[0], q[0]
-            batch = self._many.read(rows, at, lambda j, row: self._part(j, row, moment, at))
+            batch = self._batch_reader.read(
+                rows, at, lambda j, row: self._read_cached_view(j, row, moment, at)
+            )
             if batch is not None:
                 self._tiers[CACHED] += len(rows) * len(self._views)
                 return batch
-        results = self._at_hand(rows, moments, q)
+        results = self._read_cached(rows, moments, q)
         misses = [i for i, result in enumerate(results) if result is None]
         self._tiers[CACHED] += (len(rows) - len(misses)) * len(self._views)
         if misses:
@@ -95,10 +101,10 @@ class FeatureReader:
             for i, entries in zip(
                 misses, self._entries([rows[i] for i in misses], *times), strict=True
             ):
-                results[i] = self._served(rows[i], q[i], moments[i], entries)
+                results[i] = self._build_result(rows[i], q[i], moments[i], entries)
         return results  # type: ignore[return-value]
 
-    def _at_hand(
+    def _read_cached(
         self, rows: Sequence[Row], moments: Sequence[int], q: Sequence[int]
     ) -> list[Served | None]:
         """Returns the result for each row that is fresh in the cache, and None for other rows.
@@ -106,18 +112,18 @@ class FeatureReader:
         Each entity is looked up only once for rows of the same time.
         """
         results: list[Served | None] = []
-        by_entity: list[dict[object, Part | None]] = []
+        by_entity: list[dict[object, ViewResult | None]] = []
         before = None
         for row, moment, at in zip(rows, moments, q, strict=True):
             if at != before:
                 by_entity, before = [{} for _ in self._views], at
-            results.append(self._joined(row, moment, at, by_entity))
+            results.append(self._read_cached_row(row, moment, at, by_entity))
         return results
 
-    def _joined(
-        self, row: Row, moment: int, at: int, by_entity: list[dict[object, Part | None]]
+    def _read_cached_row(
+        self, row: Row, moment: int, at: int, by_entity: list[dict[object, ViewResult | None]]
     ) -> Served | None:
-        values: list[Finished] = []
+        values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
         for j, (view, parts) in enumerate(zip(self._views, by_entity, strict=True)):
@@ -125,7 +131,7 @@ class FeatureReader:
             if entity in parts:
                 part = parts[entity]
             else:
-                part = parts[entity] = self._part(j, row, moment, at)
+                part = parts[entity] = self._read_cached_view(j, row, moment, at)
             if part is None:
                 return None
             view_values, positions[view.role], tiers[view.role] = part
@@ -136,7 +142,7 @@ class FeatureReader:
             return None
         return Served(outputs, states, self._no_substitutes.copy(), positions, at, tiers, True)
 
-    def _part(self, j: int, row: Row, moment: int, at: int) -> Part | None:
+    def _read_cached_view(self, j: int, row: Row, moment: int, at: int) -> ViewResult | None:
         """The values of one view at ``at``, if they are fresh in the cache."""
         view = self._views[j]
         key = view.key(row)
@@ -173,36 +179,38 @@ class FeatureReader:
         entries: list[Entries],
     ) -> None:
         cells = {(self._views[j].id, key): None for _, j, key in lookups}
-        results: Mapping[tuple[str, bytes], Found | None] = {}
+        results: Mapping[tuple[str, bytes], EntityCells | None] = {}
         with suppress(Unavailable):
-            self._see_versions({j for _, j, _ in lookups})
-            results = self._answers(list(cells), at)
-        by_entity: dict[tuple[int, bytes], Entry | None] = {}
+            self._record_versions({j for _, j, _ in lookups})
+            results = self._read_store(list(cells), at)
+        by_entity: dict[tuple[int, bytes], CachedEntity | None] = {}
         for i, j, key in lookups:
             if (j, key) not in by_entity:
                 result = results.get((self._views[j].id, key))
                 by_entity[j, key] = self._opened(j, key, result, moments[i])
             entry = by_entity[j, key]
-            entries[i][j] = (entry, FETCHED) if entry else self._instead(j, key, at)
+            entries[i][j] = (entry, FETCHED) if entry else self._fallback_entry(j, key, at)
 
-    def _see_versions(self, views: Iterable[int]) -> None:
+    def _record_versions(self, views: Iterable[int]) -> None:
         """Records current versions during a replay, whose reads may return the previous version."""
         if self._cache.is_used and self._is_replay:
             for j in views:
                 for version in self._store.versions(self._views[j].id)[:1]:
                     self._cache.see(j, version)
 
-    def _answers(
+    def _read_store(
         self, cells: list[tuple[str, bytes]], at: int
-    ) -> dict[tuple[str, bytes], Found | None]:
+    ) -> dict[tuple[str, bytes], EntityCells | None]:
         """Reads cells from the store, omitting damaged ones so that they do not fail the batch."""
         try:
             return dict(zip(cells, self._store.read(cells, at), strict=True))
         except DamagedData:
-            one_by_one = (self._answers([cell], at) for cell in cells if len(cells) > 1)
+            one_by_one = (self._read_store([cell], at) for cell in cells if len(cells) > 1)
             return {cell: result for part in one_by_one for cell, result in part.items()}
 
-    def _opened(self, j: int, key: bytes, result: Found | None, moment: int) -> Entry | None:
+    def _opened(
+        self, j: int, key: bytes, result: EntityCells | None, moment: int
+    ) -> CachedEntity | None:
         if result is None:
             return None
         try:
@@ -215,10 +223,10 @@ class FeatureReader:
             self._cache.put((j, key), entry, entry.through + self._fresh_for[j])
         return entry
 
-    def _instead(self, j: int, key: bytes, at: int) -> tuple[Entry | None, str]:
+    def _fallback_entry(self, j: int, key: bytes, at: int) -> tuple[CachedEntity | None, str]:
         """Returns a fallback entry and its tier, for use while the store is unavailable."""
-        entry = self._overdue((j, key), at)
-        if self._snapshot is None or (entry is not None and self._is_whole(j, entry, at)):
+        entry = self._stale_entry((j, key), at)
+        if self._snapshot is None or (entry is not None and self._covers_all_windows(j, entry, at)):
             return entry, OVERDUE
         stored = outage.snapshot_entry(self._snapshot, self._views[j], key, at)
         if stored is None:
@@ -229,22 +237,22 @@ class FeatureReader:
         # The cached entry is too old to be used as of now, but not as of its own time.
         return max(stored, cached, key=operator.attrgetter("through")), SNAPSHOT
 
-    def _overdue(self, key: tuple[int, bytes], q: int) -> Entry | None:
+    def _stale_entry(self, key: tuple[int, bytes], q: int) -> CachedEntity | None:
         """A cached entry that may still be served as stale while the store is unavailable."""
         entry = self._cache.any(key)
         if entry is None:
             return None
         if self._max_staleness is None:
-            return entry if q - entry.since <= outage.BRIDGED else None
+            return entry if q - entry.since <= outage.OUTAGE_GRACE_US else None
         return entry if q - entry.through <= self._max_staleness else None
 
-    def _is_whole(self, j: int, entry: Entry, q: int) -> bool:
+    def _covers_all_windows(self, j: int, entry: CachedEntity, q: int) -> bool:
         """Whether an expired entry is recent enough to have a value for every window."""
         return self._max_staleness is not None or q - entry.since <= self._spans[j]
 
-    def _served(self, row: Row, q: int, moment: int, entries: Entries) -> Served:
-        at = q if self._is_replay else self._not_before_heads(q, entries)
-        values: list[Finished] = []
+    def _build_result(self, row: Row, q: int, moment: int, entries: Entries) -> Served:
+        at = q if self._is_replay else self._effective_query_time(q, entries)
+        values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
         silences: dict[int, int] = {}
@@ -257,14 +265,14 @@ class FeatureReader:
                 continue
             positions[view.role] = entry.position
             if origin is SNAPSHOT:
-                values += outage.values_then(view, entry, at)
+                values += outage.snapshot_values(view, entry, at)
                 tiers[view.role] = (SNAPSHOT, at - entry.through)
                 from_snapshot |= 1 << j
                 continue
             view_values = self._view_values(view, entry, at)
             is_bridged = origin is OVERDUE and self._max_staleness is None
             values += (
-                outage.still_known(view, view_values, at - entry.since)
+                outage.mask_missed_windows(view, view_values, at - entry.since)
                 if is_bridged
                 else view_values
             )
@@ -289,7 +297,7 @@ class FeatureReader:
             substitutes = self._no_substitutes.copy()
         return Served(outputs, states, substitutes, positions, at, tiers)
 
-    def _view_values(self, view: ViewReader, entry: Entry, at: int) -> list[Finished]:
+    def _view_values(self, view: ViewReader, entry: CachedEntity, at: int) -> list[ValueAndState]:
         memo = entry.memo
         if memo is not None and memo.begins <= at < memo.ends:
             return view.with_time_dependent(memo.values, at)
@@ -300,52 +308,59 @@ class FeatureReader:
         except DamagedData:
             return view.unknown
 
-    def _not_before_heads(self, q: int, entries: Entries) -> int:
+    def _effective_query_time(self, q: int, entries: Entries) -> int:
         """The query time, but later than the newest event that is already in a head."""
         newest = max([entry.newest for entry, _ in entries if entry is not None], default=NEVER)
         return max(q, newest + 1)
 
-    def _is_late(self, entry: Entry, at: int) -> bool:
+    def _is_late(self, entry: CachedEntity, at: int) -> bool:
         """Whether even the store's own data is staler than the service allows."""
         if self._max_staleness is None or not entry.is_published:
             return False
         return at - entry.through > self._max_staleness
 
 
-def _age(entry: Entry, moment: int) -> int:
+def _age(entry: CachedEntity, moment: int) -> int:
     """Returns the time (µs) since the store returned an entry."""
     return max(moment - entry.since, 0)
 
 
-class ManyReader:
+class BatchFeatureReader:
     """Reads a plan whose request fields are not combined with stored features."""
 
     def __init__(self, plan: ServicePlan, views: Sequence[ViewReader]) -> None:
         """Raises KeyError if the plan combines request fields with stored features."""
         indexes: dict[str, int] = {}
         self._derived = request_features(plan.requests, indexes)
-        self._computed = _Chosen(plan, indexes)
+        self._computed = _OutputSelector(plan, indexes)
         self._views = [
-            (view, _Chosen(plan, {f"{view.role}:{name}": i for i, name in enumerate(view.names)}))
+            (
+                view,
+                _OutputSelector(
+                    plan, {f"{view.role}:{name}": i for i, name in enumerate(view.names)}
+                ),
+            )
             for view in views
         ]
 
-    def read(self, rows: Sequence[Row], at: int, look_up: LookUp) -> ServedMany | None:
+    def read(self, rows: Sequence[Row], at: int, look_up: LookUp) -> ServedBatch | None:
         """Returns the results as of ``at`` (µs), or None if any value is an error or not cached."""
         groups = []
         for number in range(len(self._views)):
-            group = self._stored(number, rows, look_up)
+            group = self._read_view(number, rows, look_up)
             if group is None:
                 return None
             groups.append(group)
         if self._derived:
-            results = [result for row in rows if (result := self._of_request(row, at)) is not None]
+            results = [
+                result for row in rows if (result := self._request_outputs(row, at)) is not None
+            ]
             if len(results) < len(rows):
                 return None
-            groups.append(Group("", self._computed.outputs, results, [*range(len(rows))]))
-        return ServedMany(groups, at, len(rows))
+            groups.append(OutputGroup("", self._computed.outputs, results, [*range(len(rows))]))
+        return ServedBatch(groups, at, len(rows))
 
-    def _stored(self, number: int, rows: Sequence[Row], look_up: LookUp) -> Group | None:
+    def _read_view(self, number: int, rows: Sequence[Row], look_up: LookUp) -> OutputGroup | None:
         view, selector = self._views[number]
         entities = [*map(view.entity, rows)]
         distinct = dict(zip(entities, rows, strict=True))
@@ -356,15 +371,17 @@ class ManyReader:
                 return None
             results.append(result)
         indexes = {entity: index for index, entity in enumerate(distinct)}
-        return Group(view.role, selector.outputs, results, [indexes[entity] for entity in entities])
+        return OutputGroup(
+            view.role, selector.outputs, results, [indexes[entity] for entity in entities]
+        )
 
-    def _of_request(self, row: Row, at: int) -> Known | None:
-        values: list[Finished] = []
+    def _request_outputs(self, row: Row, at: int) -> EntityOutputs | None:
+        values: list[ValueAndState] = []
         add_derived(values, self._derived, row, at)
         return self._computed.of(values)
 
 
-class _Chosen:
+class _OutputSelector:
     """Selects a plan's outputs from a list of values, given the index of each ``role:feature``."""
 
     def __init__(self, plan: ServicePlan, indexes: Mapping[str, int]) -> None:
@@ -376,10 +393,10 @@ class _Chosen:
 
     def of(
         self,
-        values: list[Finished],
+        values: list[ValueAndState],
         position: Position | None = None,
         tier: tuple[str, int] | None = None,
-    ) -> Known | None:
+    ) -> EntityOutputs | None:
         """The outputs of one entity, or None if one of them is an error."""
         outputs, states = self._split(values)
         return None if "error" in states else (outputs, states, position, tier)

@@ -16,15 +16,15 @@ HEAD_BYTES = _HEAD.size
 """The length of a packed position."""
 
 
-def sealed_cell(key: bytes, cell: bytes) -> bytes:
+def seal_cell(key: bytes, cell: bytes) -> bytes:
     """Appends a checksum that covers both the key and the cell."""
     return cell + crc32(cell, crc32(key)).to_bytes(4, "little")
 
 
-def opened_cell(key: bytes, raw: bytes, description: str) -> bytes:
+def unseal_cell(key: bytes, raw: bytes, description: str) -> bytes:
     """Verifies and strips a cell's checksum. Raises DamagedData if it does not match."""
     if crc32(raw, crc32(key)) != RESIDUE:
-        raise damaged(description)
+        raise damage_error(description)
     return raw[:-4]
 
 
@@ -39,6 +39,6 @@ def unpack_head(raw: bytes) -> Head:
     return Head(offset, newest if has_newest else None, through)
 
 
-def damaged(description: str) -> DamagedData:
+def damage_error(description: str) -> DamagedData:
     """Returns the error for corrupt stored data."""
     return DamagedData(f"{description} is damaged", "Materialize the view again.")

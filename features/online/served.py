@@ -47,7 +47,7 @@ class Served:
     is_plain: bool = False
 
 
-Known = tuple[list[Any], list[str], Position | None, tuple[str, int] | None]
+EntityOutputs = tuple[list[Any], list[str], Position | None, tuple[str, int] | None]
 """The outputs of one entity: values, states, position and tier.
 
 Outputs computed from request fields have neither position nor tier.
@@ -55,7 +55,7 @@ Outputs computed from request fields have neither position nor tier.
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class OutputGroup:
     """A batch's outputs from one view, or from request fields if ``role`` is "".
 
     ``outputs`` are indexes into the plan's outputs. ``places`` holds each row's index into
@@ -64,23 +64,23 @@ class Group:
 
     role: str
     outputs: tuple[int, ...]
-    entities: list[Known]
+    entities: list[EntityOutputs]
     places: list[int]
 
-    def part(self, rows: slice) -> Group:
+    def part(self, rows: slice) -> OutputGroup:
         """Returns the group for a slice of the rows, with only their entities."""
         indexes = self.places[rows]
         numbers = {index: number for number, index in enumerate(dict.fromkeys(indexes))}
         entities = [self.entities[index] for index in numbers]
-        return Group(self.role, self.outputs, entities, [numbers[index] for index in indexes])
+        return OutputGroup(self.role, self.outputs, entities, [numbers[index] for index in indexes])
 
 
-class ServedMany(Sequence[Served]):
+class ServedBatch(Sequence[Served]):
     """The features served for a batch as of ``at`` (UTC µs), with no errors or substitutes."""
 
     __slots__ = ("_size", "at", "groups")
 
-    def __init__(self, groups: Sequence[Group], at: int, size: int) -> None:
+    def __init__(self, groups: Sequence[OutputGroup], at: int, size: int) -> None:
         self.groups = groups
         self.at = at
         self._size = size
@@ -92,15 +92,15 @@ class ServedMany(Sequence[Served]):
     def __getitem__(self, rows: int) -> Served: ...
 
     @overload
-    def __getitem__(self, rows: slice) -> ServedMany: ...
+    def __getitem__(self, rows: slice) -> ServedBatch: ...
 
-    def __getitem__(self, rows: int | slice) -> Served | ServedMany:
+    def __getitem__(self, rows: int | slice) -> Served | ServedBatch:
         if isinstance(rows, int):
             return self._row(rows)
         size = len(range(self._size)[rows])
         if size == self._size:
             return self
-        return ServedMany([group.part(rows) for group in self.groups], self.at, size)
+        return ServedBatch([group.part(rows) for group in self.groups], self.at, size)
 
     def states(self) -> tuple[list[str], list[str]]:
         """Returns all states, split into a list of only ``value`` and a list of the rest."""

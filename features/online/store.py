@@ -62,7 +62,7 @@ class Origin:
 
 
 @dataclass(slots=True)  # creating frozen ones takes three times as long, and requests create many
-class Found:
+class EntityCells:
     """An entity's stored cells in one view; ``heads`` and ``positions`` are by partition.
 
     ``version`` is None if the view was never published. An absent cell is None. A result from a
@@ -83,7 +83,7 @@ class OnlineReads(Protocol):
         """The published versions of a view that are still kept, the current one first."""
         ...
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         """Returns the cells for each (view, key), in order, at query time ``at`` (UTC µs).
 
         Reads the view's current version, or the previous version if ``at`` falls between their
@@ -96,7 +96,7 @@ class OnlineReads(Protocol):
 class OnlineStore(OnlineReads, Protocol):
     """Cells by view, version and entity. Every method raises Unavailable if the store is down."""
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         """Returns the cells for every (view, key), or raises; no result is ever None."""
         ...
 
@@ -149,7 +149,7 @@ class OnlineStore(OnlineReads, Protocol):
         ...
 
 
-def in_portions(
+def batch_cells(
     cells: Iterable[Cell], max_bytes: int, max_cells: int = sys.maxsize
 ) -> Iterator[dict[bytes, bytes]]:
     """Yields cells by key in batches, ending each batch once it reaches either limit."""

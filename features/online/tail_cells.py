@@ -12,48 +12,50 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.algebra.fact_rows import whole_facts
+from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.view import ViewAlgebra, counting
-from tondo.features.batch.shares import shares
+from tondo.features.algebra.view import ViewAlgebra, valid_events
+from tondo.features.batch.shares import tile_updates
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.exchange import (
-    Place,
+    ExchangePath,
     open_exchange,
-    read_place,
+    read_partition,
     write_parts,
     write_split,
 )
 from tondo.features.offline.join_work import buckets_of_ids
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
-_BLOCK, _PARTIALS = 10_000, 2_000_000
+_MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS = 10_000, 2_000_000
 """The maximum numbers of events and partials in one block."""
 IN_MEMORY_ROWS = 500_000
 """The number of events processed in memory; larger inputs are spilled in blocks of this size."""
 _TASK_ROWS = 250_000
 """The minimum number of events per task, except for the last task."""
 _BUCKETS = 256
-_CELLS = 1_000
+_MERGE_BATCH_SIZE = 1_000
 """The number of cells read at a time from each task's output during the merge."""
 
 
 def tail_cells(
-    view: FeatureView, events: pa.Table, cut: int, progress: Advance | None = None
+    view: FeatureView, events: pa.Table, cut: int, progress: ProgressCallback | None = None
 ) -> Iterator[Cell]:
     """A cell for every entity with events, in the order of the keys."""
     # Sort by entity, so that each entity's state, which is much larger than its cell, can be
     # freed as soon as its events are aggregated.
-    events = whole_facts(events, view).sort_by([(key, "ascending") for key in view.entity.keys])
+    events = deduplicate_facts(events, view).sort_by(
+        [(key, "ascending") for key in view.entity.keys]
+    )
     algebra = ViewAlgebra(view)
     states: dict[bytes, EntityState] = {}
     cells: list[Cell] = []
-    size = min(_BLOCK, _PARTIALS // (len(algebra.slots) + 1) + 1)
+    size = min(_MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS // (len(algebra.slots) + 1) + 1)
     for start in range(0, events.num_rows, size):
-        block = shares(algebra, events.slice(start, size), settled=cut)
+        block = tile_updates(algebra, events.slice(start, size), settled=cut)
         cells += [_cell(key, states.pop(key), cut) for key in states.keys() - block.touched]
         for key in block.touched - states.keys():
             states[key] = EntityState(algebra.slots)
@@ -70,7 +72,7 @@ def _cell(key: bytes, state: EntityState, cut: int) -> Cell:
     return key, state.pack()
 
 
-class Split(NamedTuple):
+class BucketFiles(NamedTuple):
     """Files with rows by bucket, and how many rows each bucket has in all of them."""
 
     files: tuple[str, ...]
@@ -101,7 +103,7 @@ def in_blocks(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
 
 
 def staged_cells(
-    view: FeatureView, blocks: Iterable[pa.Table], cut: int, folder: Place, run: Runner
+    view: FeatureView, blocks: Iterable[pa.Table], cut: int, folder: ExchangePath, run: Runner
 ) -> Iterator[Cell]:
     """Computes tail cells from events that do not fit in memory.
 
@@ -112,27 +114,27 @@ def staged_cells(
     source, keys = view.source, view.entity.keys
     if source.id_columns:  # deduplication needs all events with the same id together
         by_id = _split(blocks, folder, "ids", lambda rows: buckets_of_ids(rows, source, _BUCKETS))
-        blocks = in_blocks(read_place(by_id.files, bucket) for bucket in range(_BUCKETS))
-    valid_blocks = (_of_entities(counting(rows, source), keys) for rows in blocks)
+        blocks = in_blocks(read_partition(by_id.files, bucket) for bucket in range(_BUCKETS))
+    valid_blocks = (_drop_null_keys(valid_events(rows, source), keys) for rows in blocks)
     events = _split(
         valid_blocks, folder, "events", lambda rows: bucket_of(rows.select(keys), _BUCKETS)
     )
     parts = [
         TailPart(view, events.files, buckets, cut, f"{folder}/cells-{buckets.start}.arrow")
-        for buckets in _shared_out(events.rows)
+        for buckets in _task_ranges(events.rows)
     ]
     run("entities", write_cells, parts)
-    return heapq.merge(*(_cells(part.result) for part in parts))
+    return heapq.merge(*(_read_cells(part.result) for part in parts))
 
 
 def write_cells(work: TailPart) -> None:
     """Computes the cells of one part."""
-    events = pa.concat_tables([read_place(work.events, bucket) for bucket in work.buckets])
+    events = pa.concat_tables([read_partition(work.events, bucket) for bucket in work.buckets])
     cells = tail_cells(work.view, events, work.cut)
     write_parts(work.result, _tables(cells))
 
 
-def _of_entities(events: pa.Table, keys: Sequence[str]) -> pa.Table:
+def _drop_null_keys(events: pa.Table, keys: Sequence[str]) -> pa.Table:
     """Drops the events that have a null in any key column."""
     for key in keys:
         events = events.filter(events.column(key).is_valid())
@@ -141,18 +143,18 @@ def _of_entities(events: pa.Table, keys: Sequence[str]) -> pa.Table:
 
 def _split(
     blocks: Iterable[pa.Table],
-    folder: Place,
+    folder: ExchangePath,
     name: str,
     bucket: Callable[[pa.Table], npt.NDArray[np.int64]],
-) -> Split:
+) -> BucketFiles:
     files, rows = [], np.zeros(_BUCKETS, np.int64)
     for number, block in enumerate(blocks):
         files.append(f"{folder}/{name}-{number}.arrow")
         rows += write_split(files[-1], block, bucket(block), _BUCKETS)
-    return Split(tuple(files), rows.tolist())
+    return BucketFiles(tuple(files), rows.tolist())
 
 
-def _shared_out(rows: Sequence[int]) -> Iterator[range]:
+def _task_ranges(rows: Sequence[int]) -> Iterator[range]:
     """All buckets, in ranges with enough rows for a task."""
     start = total = 0
     for end, count in enumerate(rows, 1):
@@ -164,7 +166,7 @@ def _shared_out(rows: Sequence[int]) -> Iterator[range]:
 
 def _tables(cells: Iterator[Cell]) -> Iterator[pa.Table]:
     """Yields cells in tables, ending with an empty table so that there is always at least one."""
-    while batch := [*itertools.islice(cells, _CELLS)]:
+    while batch := [*itertools.islice(cells, _MERGE_BATCH_SIZE)]:
         yield _table(batch)
     yield _table([])
 
@@ -174,7 +176,7 @@ def _table(cells: Sequence[Cell]) -> pa.Table:
     return pa.table({name: pa.array(column, pa.binary()) for name, column in columns.items()})
 
 
-def _cells(path: str) -> Iterator[Cell]:
+def _read_cells(path: str) -> Iterator[Cell]:
     reader = open_exchange(path)
     for number in range(reader.num_record_batches):
         keys, cells = (column.to_pylist() for column in reader.get_batch(number).columns)

@@ -11,7 +11,7 @@ from operator import itemgetter
 from typing import Any
 
 from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.finishing import Finished, GroupReader
+from tondo.features.algebra.finishing import GroupReader, ValueAndState
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import Value, aggregate
 from tondo.features.algebra.view import ViewAlgebra
@@ -20,22 +20,22 @@ from tondo.features.definitions.plan import RequestPlan, ViewPlan
 from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.derivation import changing_with_time, read_features
+from tondo.features.language.derivation import read_features, time_dependent_features
 from tondo.features.language.expressions import Col, Expr
-from tondo.features.online.cache import Entry, Memo
+from tondo.features.online.cache import CachedEntity, Memo
 from tondo.features.online.materialize import view_id
 from tondo.features.online.served import NOWHERE, Position
-from tondo.features.online.store import Found, Head, Version
+from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.values.dtypes import DType
 from tondo.features.values.keys import key_reader
 
 Row = Mapping[str, Any]
-Moment = tuple[Position, int, int]
+Freshness = tuple[Position, int, int]
 """The position of an entity's cells, their newest event, and up to when they are complete (µs)."""
 UNKNOWN = Value(None, "error")
 NULL = Value(None, "absent")
 EMPTY = Value(None, "empty")
-_NOTHING: Row = {}
+_EMPTY_ROW: Row = {}
 
 
 class ViewReader:
@@ -59,43 +59,43 @@ class ViewReader:
         groups = _groups(self._slots, indexes)
         windowed = [group for group in groups if group.window]
         self._windows = [(group.window, group.hop, group) for group in windowed]
-        self._whole = [group for group in groups if not group.window]
-        members = chain.from_iterable(group.members for group in (*windowed, *self._whole))
+        self._unwindowed = [group for group in groups if not group.window]
+        members = chain.from_iterable(group.members for group in (*windowed, *self._unwindowed))
         self._ordered = [(index, self._slots[index]) for index in members]
         self.windows = {slot.name: slot.window for _, slot in self._ordered if slot.window}
         self._order_derived([slot.name for _, slot in self._ordered], plan)
-        self.unknown: list[Finished] = [UNKNOWN] * len(self.names)
-        self.null: list[Finished] = [NULL] * len(self.names)
-        self._last: tuple[Version | None, tuple[Head, ...], Moment]
+        self.unknown: list[ValueAndState] = [UNKNOWN] * len(self.names)
+        self.null: list[ValueAndState] = [NULL] * len(self.names)
+        self._last: tuple[Version | None, tuple[Head, ...], Freshness]
         self._last = None, (), (NOWHERE, NEVER, NEVER)
         self._absent = self._with_steady([*aggregate(self._ordered, (), 0, None)])
 
     def _order_derived(self, names: list[str], plan: ViewPlan) -> None:
-        time_dependent = changing_with_time(plan.derived)
+        time_dependent = time_dependent_features(plan.derived)
         indexes = {name: index for index, name in enumerate(names)}
-        self._steady: list[Derived] = []
-        self._moving: list[Derived] = []
-        for is_time_dependent, features in ((False, self._steady), (True, self._moving)):
+        self._steady: list[DerivedEvaluator] = []
+        self._time_dependent: list[DerivedEvaluator] = []
+        for is_time_dependent, features in ((False, self._steady), (True, self._time_dependent)):
             for name, expr in plan.derived:
                 if (name in time_dependent) == is_time_dependent:
-                    features.append(Derived(expr, plan.schema, indexes))
+                    features.append(DerivedEvaluator(expr, plan.schema, indexes))
                     indexes[name] = len(indexes)
         self.names = list(indexes)
         for name, expr in plan.derived:
             if spans := [self.windows[r] for r in read_features(expr) if r in self.windows]:
                 self.windows[name] = min(spans)
 
-    def decode(self, result: Found, now: int) -> Entry:
+    def decode(self, result: EntityCells, now: int) -> CachedEntity:
         """Decodes a store result into a cache entry. Raises DamagedData."""
         version = result.version
         if version is None:
-            return Entry((), NOWHERE, NEVER, NEVER, now, result.origin)
+            return CachedEntity((), NOWHERE, NEVER, NEVER, now, result.origin)
         blobs = [result.tail, *result.heads]
         cells = tuple([OpenCell(self._slots, blob) for blob in blobs if blob is not None])
         position, newest, through = self._moment(version, result.positions)
-        return Entry(cells, position, newest, through, now, result.origin)
+        return CachedEntity(cells, position, newest, through, now, result.origin)
 
-    def _moment(self, version: Version, heads: tuple[Head, ...]) -> Moment:
+    def _moment(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
         """The position of a version and its heads, reused for the many entities of a request."""
         last_version, last_heads, freshness = self._last
         if last_version is version and last_heads is heads:
@@ -107,31 +107,31 @@ class ViewReader:
         self._last = version, heads, freshness  # one assignment, because threads share a reader
         return freshness
 
-    def values(self, entry: Entry, q: int) -> list[Finished]:
+    def values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
         """The entity's values at ``q`` (µs). Raises DamagedData."""
         return self.with_time_dependent(
             self._steady_values(entry, q) if entry.cells else self._absent, q
         )
 
-    def with_time_dependent(self, steady: list[Finished], q: int) -> list[Finished]:
+    def with_time_dependent(self, steady: list[ValueAndState], q: int) -> list[ValueAndState]:
         """Returns ``steady`` followed by the derived values that depend on the query time."""
-        if not self._moving:
+        if not self._time_dependent:
             return steady
         values = list(steady)
-        add_derived(values, self._moving, _NOTHING, q)
+        add_derived(values, self._time_dependent, _EMPTY_ROW, q)
         return values
 
-    def _steady_values(self, entry: Entry, q: int) -> list[Finished]:
+    def _steady_values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
         memo = entry.memo
         if memo is not None and memo.begins <= q < memo.ends:
             return memo.values
         if memo is None and any(cell.waiting for cell in entry.cells):
             return self._with_steady([*aggregate(self._ordered, entry.cells, q, self._ttl)])
         # Replaced, never modified: several threads may read the same entry.
-        entry.memo = memo = self._finished(memo, entry.cells, q)
+        entry.memo = memo = self._compute_memo(memo, entry.cells, q)
         return memo.values
 
-    def _finished(self, previous: Memo | None, cells: tuple[OpenCell, ...], q: int) -> Memo:
+    def _compute_memo(self, previous: Memo | None, cells: tuple[OpenCell, ...], q: int) -> Memo:
         """The values at ``q``: reuses those that are still valid and computes the others."""
         starts = [(q - window) // hop for window, hop, _ in self._windows]
         parts = [
@@ -145,8 +145,8 @@ class ViewReader:
             parts.append(previous.parts[-1])
         else:
             since, until = q, FOREVER
-            unwindowed: list[Finished] = []
-            for group in self._whole:
+            unwindowed: list[ValueAndState] = []
+            for group in self._unwindowed:
                 values, end = group.whole(cells, q, self._ttl)
                 unwindowed += values
                 until = min(until, end)
@@ -158,12 +158,12 @@ class ViewReader:
         values = self._with_steady([*chain(*parts)])
         return Memo(starts, parts, since, until, begins, ends, values)
 
-    def _with_steady(self, values: list[Finished]) -> list[Finished]:
-        add_derived(values, self._steady, _NOTHING, 0)
+    def _with_steady(self, values: list[ValueAndState]) -> list[ValueAndState]:
+        add_derived(values, self._steady, _EMPTY_ROW, 0)
         return values
 
 
-class Derived:
+class DerivedEvaluator:
     """Computes a derived feature from request fields and other features' values."""
 
     __slots__ = ("_compute", "_copied", "_reads")
@@ -173,7 +173,7 @@ class Derived:
         self._copied = expr.name if isinstance(expr, Col) else None
         self._reads = [(f"@{read}", indexes[read]) for read in read_features(expr)]
 
-    def value(self, values: Sequence[Finished], row: Row, q: int) -> Finished:
+    def value(self, values: Sequence[ValueAndState], row: Row, q: int) -> ValueAndState:
         """Computes the feature for a request row at ``q``. An error in any input propagates."""
         if self._copied is not None:
             value = row[self._copied]
@@ -190,25 +190,29 @@ class Derived:
             return UNKNOWN
         return (value, "value") if value is not None else self._null(values)
 
-    def _null(self, values: Sequence[Finished]) -> Finished:
+    def _null(self, values: Sequence[ValueAndState]) -> ValueAndState:
         states = {values[index][1] for _, index in self._reads}
         return Value(
             None, next((s for s in ("expired", "empty", "absent") if s in states), "empty")
         )
 
 
-def request_features(plans: Iterable[RequestPlan], indexes: dict[str, int]) -> list[Derived]:
+def request_features(
+    plans: Iterable[RequestPlan], indexes: dict[str, int]
+) -> list[DerivedEvaluator]:
     """Compiles the request views' features, and adds each ``role:feature`` to ``indexes``."""
     features = []
     for plan in plans:
         local = dict(indexes)
         for name, expr in plan.derived:
-            features.append(Derived(expr, plan.schema, local))
+            features.append(DerivedEvaluator(expr, plan.schema, local))
             local[name] = indexes[f"{plan.view.name}:{name}"] = len(indexes)
     return features
 
 
-def add_derived(values: list[Finished], features: Iterable[Derived], row: Row, q: int) -> None:
+def add_derived(
+    values: list[ValueAndState], features: Iterable[DerivedEvaluator], row: Row, q: int
+) -> None:
     """Computes derived features in order and appends them to ``values``."""
     for feature in features:
         values.append(feature.value(values, row, q))
@@ -223,13 +227,15 @@ def _groups(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
     return [GroupReader(slots, number, members) for number, members in groups.items()]
 
 
-def splitter(indexes: Sequence[int]) -> Callable[[list[Finished]], tuple[list[Any], list[str]]]:
+def splitter(
+    indexes: Sequence[int],
+) -> Callable[[list[ValueAndState]], tuple[list[Any], list[str]]]:
     """Returns a function that splits the results at the given indexes into values and states."""
     if native is not None:
         selection = tuple(indexes)
         return lambda results: native.split(results, selection)
 
-    def split(results: list[Finished]) -> tuple[list[Any], list[str]]:
+    def split(results: list[ValueAndState]) -> tuple[list[Any], list[str]]:
         selection = [results[index] for index in indexes]
         return [value for value, _ in selection], [state for _, state in selection]
 

@@ -14,19 +14,19 @@ from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import (
-    OutsideTable,
-    Shape,
+    ExternalSchema,
+    ExternalTable,
     Types,
     count_query,
-    reaching,
     read_counts,
     select,
+    wrap_driver_errors,
 )
 
 _HINT = "Check the address and the credentials in the environment."
 
 
-class DeltaEvents(OutsideTable):
+class DeltaEvents(ExternalTable):
     """A Delta table, read with Delta's engine to support deletion vectors and renamed columns."""
 
     def schema(self) -> pa.Schema:
@@ -40,7 +40,7 @@ class DeltaEvents(OutsideTable):
     def as_of(self, moment: int) -> int:
         """Returns the version that was current at the given time."""
         table = self._table(None)
-        with reaching(self.address, _HINT, DeltaError):
+        with wrap_driver_errors(self.address, _HINT, DeltaError):
             first = min(commit["timestamp"] for commit in table.history())
             if moment < first * 1_000:
                 raise NotFound(f"{self.address} has no version from that time", "Use a later time.")
@@ -50,9 +50,9 @@ class DeltaEvents(OutsideTable):
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Yields a version's rows, pruning files by partition and statistics."""
         table = self._table(snapshot)
-        shape = Shape.of(self.source, pa.schema(table.schema()))
+        shape = ExternalSchema.of(self.source, pa.schema(table.schema()))
         query = select(shape.needed(types), "t", shape.bounds(where))
-        with reaching(self.address, _HINT, DeltaError, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
             batches = QueryBuilder().register("t", table).execute(query)
             try:
                 for batch in pa.RecordBatchReader.from_stream(batches):
@@ -67,17 +67,17 @@ class DeltaEvents(OutsideTable):
     ) -> NullCounts:
         """Counts the nulls in the given columns with Delta's query engine."""
         table = self._table(snapshot)
-        shape = Shape.of(self.source, pa.schema(table.schema()))
+        shape = ExternalSchema.of(self.source, pa.schema(table.schema()))
         if not shape.keeps_nulls(columns):
             return super().null_counts(snapshot, columns)
-        with reaching(self.address, _HINT, DeltaError, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
             result = QueryBuilder().register("t", table).execute(count_query(shape, columns, "t"))
             return read_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
 
     def _table(self, version: int | None) -> DeltaTable:
         is_plain = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")
         options = {"allow_http": "true"} if is_plain else None
-        with reaching(self.address, _HINT, DeltaError):
+        with wrap_driver_errors(self.address, _HINT, DeltaError):
             try:
                 return DeltaTable(self.address, version, options)
             except TableNotFoundError:

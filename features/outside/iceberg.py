@@ -16,15 +16,15 @@ from pyiceberg.types import NestedField
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
-from tondo.features.offline.iceberg.catalogs import HINT, catalog_called, storage_properties
-from tondo.features.offline.iceberg.tables import pushed
+from tondo.features.offline.iceberg.catalogs import HINT, open_named_catalog, storage_properties
+from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Iceberg
-from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
+from tondo.features.outside.table import ExternalSchema, ExternalTable, Types, wrap_driver_errors
 
 
-class IcebergEvents(OutsideTable):
+class IcebergEvents(ExternalTable):
     """An Iceberg table, loaded from a catalog or a metadata file."""
 
     def __init__(self, source: Source, location: Iceberg) -> None:
@@ -62,10 +62,10 @@ class IcebergEvents(OutsideTable):
         table = self._table()
         fields = {field.name: field for field in _fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        shape = Shape.of(self.source, schema)
+        shape = ExternalSchema.of(self.source, schema)
         projection = Schema(*(fields[name] for name in shape.needed(types)))
         row_filter = _filter(table.schema(), fields, shape.bounds(where))
-        with reaching(self.address, HINT, Exception):
+        with wrap_driver_errors(self.address, HINT, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
             for task in table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files():
@@ -81,8 +81,8 @@ class IcebergEvents(OutsideTable):
         table = self._table()
         fields = {field.name: field for field in _fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        shape = Shape.of(self.source, schema)
-        with reaching(self.address, HINT, Exception):
+        shape = ExternalSchema.of(self.source, schema)
+        with wrap_driver_errors(self.address, HINT, Exception):
             tasks = list(table.scan(snapshot_id=snapshot).plan_files())
         if not shape.keeps_nulls(columns) or any(task.delete_files for task in tasks):
             return super().null_counts(snapshot, columns)
@@ -97,11 +97,11 @@ class IcebergEvents(OutsideTable):
 
     def _table(self) -> Table:
         location = self._place
-        with reaching(self.address, HINT, Exception):
+        with wrap_driver_errors(self.address, HINT, Exception):
             try:
                 if location.is_file:
                     return StaticTable.from_metadata(str(location.table), storage_properties())
-                return catalog_called(location.catalog).load_table(location.table)
+                return open_named_catalog(location.catalog).load_table(location.table)
             except (NoSuchTableError, FileNotFoundError):
                 raise NotFound(f"Iceberg table {location} not found", HINT) from None
 
@@ -136,7 +136,7 @@ def _filter(
         condition.column: schema.find_column_name(fields[condition.column].field_id)
         for condition in where
     }
-    return pushed(
+    return pushdown_filter(
         [
             Condition(name, condition.operator, _literal(condition.value))
             for condition in where

@@ -22,24 +22,24 @@ import pyarrow.parquet as pq
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem, S3FileSystem
 
 from tondo.features.errors import NotFound
-from tondo.features.offline.lake import Condition, expression, matching
+from tondo.features.offline.lake import Condition, expression, filter_rows
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
+from tondo.features.outside.table import ExternalSchema, ExternalTable, Types, wrap_driver_errors
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import COMPRESSED, KINDS, DataFile, folder_columns, is_partition
 from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import TypedRows, typed
+from tondo.features.reading.table import TypedRows, cast_piece
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
 from tondo.features.values.frozen import FrozenMap
 
-_BITS = 22
-_SHOWN = 5
+_CHECKSUM_BITS = 22
+_MAX_LISTED = 5
 _SUFFIXES = ("", ".parquet", ".parq", ".pq")
 _HINT = "Check the address and the credentials in the environment."
 
 
-class ParquetEvents(OutsideTable):
+class ParquetEvents(ExternalTable):
     """A folder of Parquet files, each read as if it were ingested."""
 
     def schema(self) -> pa.Schema:
@@ -52,7 +52,7 @@ class ParquetEvents(OutsideTable):
 
     def as_of(self, moment: int) -> int:
         """Returns the snapshot of the files written at or before the given time."""
-        files = [file for file in self._current() if _age(file) <= moment // 1_000]
+        files = [file for file in self._current() if _mtime_ms(file) <= moment // 1_000]
         if not files:
             raise NotFound(f"{self.address} had no files at that time", "Use a later time.")
         return _snapshot(files)
@@ -60,10 +60,10 @@ class ParquetEvents(OutsideTable):
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
         files = self._until(snapshot)
-        Shape.of(self.source, self._schema(files[-1])).needed(types)
+        ExternalSchema.of(self.source, self._schema(files[-1])).needed(types)
         for file in map(self._file, files):
             if self._matches(file, where):
-                with reaching(self.address, _HINT, pa.ArrowInvalid):
+                with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
                     rows = TypedRows.of(file, types, self.source.format)
                     rows = replace(rows, remarks=self._remarks)
                     yield from rows.tables(self._groups(rows, where))
@@ -74,9 +74,9 @@ class ParquetEvents(OutsideTable):
         """Counts the nulls in the given columns, using file footers where possible."""
         counts = NullCounts()
         for file in map(self._file, self._until(snapshot)):
-            with reaching(self.address, _HINT, pa.ArrowInvalid):
+            with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
                 footer = pq.read_metadata(file.path.as_posix(), filesystem=file.storage)
-                shape = Shape.of(self.source, footer.schema.to_arrow_schema())
+                shape = ExternalSchema.of(self.source, footer.schema.to_arrow_schema())
                 counts.rows += footer.num_rows
                 unknown = {}
                 for name in dict.fromkeys([*columns, *others]):
@@ -99,7 +99,9 @@ class ParquetEvents(OutsideTable):
         yield from super().reading_remarks(snapshot, columns)
         _, root = self._place
         entries = self._entries()
-        if newer := sum(_age(file) > snapshot >> _BITS for file in self._data_files(entries)):
+        if newer := sum(
+            _mtime_ms(file) > snapshot >> _CHECKSUM_BITS for file in self._data_files(entries)
+        ):
             yield (
                 f"{self.address}: skipped {newer:,} file{'s' * (newer > 1)} written after the "
                 "time of this join. A folder has no history: if a file was rewritten or deleted "
@@ -108,9 +110,10 @@ class ParquetEvents(OutsideTable):
         others = (entry for entry in entries if not _is_data(root, entry))
         paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in others)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
-            more = f" and {len(names) - _SHOWN:,} more" if len(names) > _SHOWN else ""
+            more = f" and {len(names) - _MAX_LISTED:,} more" if len(names) > _MAX_LISTED else ""
             yield (
-                f"{self.address}: skipped {', '.join(names[:_SHOWN])}{more}. Only files that end "
+                f"{self.address}: skipped {', '.join(names[:_MAX_LISTED])}{more}. Only "
+                "files that end "
                 "in .parquet, .parq or .pq, or have no suffix, are read. Names that start "
                 "with _ or a dot are ignored"
             )
@@ -125,13 +128,13 @@ class ParquetEvents(OutsideTable):
         """Checks whether a file's partition values satisfy the conditions."""
         where = [condition for condition in where if condition.column in file.folders]
         types = {condition.column: self.source.columns[condition.column] for condition in where}
-        row = typed(file, Piece({}, 1), types, self.source.format, {}, Remarks())
-        return not where or matching(row, where).num_rows > 0
+        row = cast_piece(file, Piece({}, 1), types, self.source.format, {}, Remarks())
+        return not where or filter_rows(row, where).num_rows > 0
 
     def _groups(self, rows: TypedRows, where: Sequence[Condition]) -> list[int] | None:
         """The row groups that can have matching rows."""
-        schema = _top(rows.reader)
-        bounds = Shape.of(self.source, schema).bounds(where)
+        schema = _top_level_schema(rows.reader)
+        bounds = ExternalSchema.of(self.source, schema).bounds(where)
         if not bounds:
             return None
         path, storage = rows.file.path.as_posix(), rows.file.storage or LocalFileSystem()
@@ -141,7 +144,7 @@ class ParquetEvents(OutsideTable):
 
     def _schema(self, info: FileInfo) -> pa.Schema:
         file = self._file(info)
-        schema = _top(ParquetRows.open(file, self.source.format, {}))
+        schema = _top_level_schema(ParquetRows.open(file, self.source.format, {}))
         folders = [(name, pa.string()) for name in file.folders if name not in schema.names]
         return pa.schema([*schema, *folders])
 
@@ -154,7 +157,7 @@ class ParquetEvents(OutsideTable):
     @cached_property
     def _place(self) -> tuple[FileSystem, str]:
         """The file system, and the folder in it."""
-        with reaching(self.address, _HINT, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
             if "://" not in self.address:
                 return LocalFileSystem(), self.address
             if self.address.startswith("s3://") and os.environ.get("AWS_REGION"):
@@ -165,7 +168,7 @@ class ParquetEvents(OutsideTable):
     def _entries(self) -> list[FileInfo]:
         """All files in the folder and its subfolders."""
         files, root = self._place
-        with reaching(self.address, _HINT, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
             infos = files.get_file_info(FileSelector(root, allow_not_found=True, recursive=True))
             infos = infos or [files.get_file_info(root)]
         return [info for info in infos if info.type == FileType.File]
@@ -177,7 +180,7 @@ class ParquetEvents(OutsideTable):
         data = self._data_files(entries)
         folders = {PurePosixPath(entry.path).parent for entry in entries}
         tables = [folder.parent for folder in folders if folder.name in METADATA_FOLDERS]
-        tables += [folder for folder in _folders_around(root) if folder.name]
+        tables += [folder for folder in _candidate_table_roots(root) if folder.name]
         scheme = "".join(self.address.rpartition("://")[:2])
         check_files_are_current(storage, [PurePosixPath(f.path) for f in data], tables, scheme)
         return data
@@ -188,11 +191,13 @@ class ParquetEvents(OutsideTable):
         data = [entry for entry in entries if _is_data(root, entry)]
         if not data:
             raise NotFound(f"no Parquet files found in {self.address}", _HINT)
-        return sorted(data, key=lambda file: (_age(file), file.path))
+        return sorted(data, key=lambda file: (_mtime_ms(file), file.path))
 
     def _until(self, snapshot: int) -> list[FileInfo]:
         files = [
-            file for file in self._data_files(self._entries()) if _age(file) <= snapshot >> _BITS
+            file
+            for file in self._data_files(self._entries())
+            if _mtime_ms(file) <= snapshot >> _CHECKSUM_BITS
         ]
         if not files or _snapshot(files) != snapshot:
             raise NotFound(
@@ -202,7 +207,7 @@ class ParquetEvents(OutsideTable):
         return files
 
 
-def _top(reader: Any) -> pa.Schema:
+def _top_level_schema(reader: Any) -> pa.Schema:
     """The top-level columns of a file."""
     return pa.schema([reader.schema.field(name) for name in reader.top])
 
@@ -220,12 +225,12 @@ def _footer_nulls(footer: pq.FileMetaData, column: str) -> int | None:
 
 
 def _snapshot(files: Sequence[FileInfo]) -> int:
-    texts = (f"{file.path.rpartition('/')[2]} {file.size} {_age(file)}\n" for file in files)
-    checksum = zlib.crc32("".join(texts).encode()) & ((1 << _BITS) - 1)
-    return _age(files[-1]) << _BITS | checksum
+    texts = (f"{file.path.rpartition('/')[2]} {file.size} {_mtime_ms(file)}\n" for file in files)
+    checksum = zlib.crc32("".join(texts).encode()) & ((1 << _CHECKSUM_BITS) - 1)
+    return _mtime_ms(files[-1]) << _CHECKSUM_BITS | checksum
 
 
-def _age(file: FileInfo) -> int:
+def _mtime_ms(file: FileInfo) -> int:
     """Returns the file's modification time in Unix ms."""
     return int(file.mtime_ns // 1_000_000)
 
@@ -237,7 +242,7 @@ def _may_have_rows(path: PurePosixPath) -> bool:
     return not is_metadata and bool(suffixes & {*KINDS, *COMPRESSED, ".snappy", ".orc", ".avro"})
 
 
-def _folders_around(root: str) -> Iterator[PurePosixPath]:
+def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
     """The folders above a partition or Iceberg's ``data``, one of which may be the table."""
     folder = Path(root)
     while is_partition(folder) or folder.name == "data" or folder.suffix == ".parquet":

@@ -10,10 +10,10 @@ from typing import Any, TypeAlias, get_args
 from urllib.parse import parse_qsl, urlsplit
 
 from tondo.features.errors import DefinitionError
-from tondo.features.values.checks import check_kind, set_fields
+from tondo.features.values.checks import check_type, set_fields
 
 _SECRETS = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
-_CREDENTIALS = "Remove it, and set credentials in the environment or the driver's config file."
+_CREDENTIALS_HINT = "Remove it, and set credentials in the environment or the driver's config file."
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class _Folder:
     path: str | os.PathLike[str]
 
     def __post_init__(self) -> None:
-        set_fields(self, path=_checked_path(type(self).__name__, self.path))
+        set_fields(self, path=_validate_path(type(self).__name__, self.path))
 
     def __str__(self) -> str:
         return str(self.path)
@@ -62,9 +62,9 @@ class Iceberg:
     catalog: str = "default"
 
     def __post_init__(self) -> None:
-        check_kind("Iceberg", "catalog", self.catalog, str)
+        check_type("Iceberg", "catalog", self.catalog, str)
         if self.is_file:
-            set_fields(self, table=_checked_path("Iceberg", self.table))
+            set_fields(self, table=_validate_path("Iceberg", self.table))
         elif "." not in str(self.table):
             raise DefinitionError(
                 f"Iceberg: {self.table!r} is not a valid table name",
@@ -96,14 +96,14 @@ class Query:
     sql: str
 
     def __post_init__(self) -> None:
-        check_kind("Query", "database", self.database, str)
-        check_kind("Query", "sql", self.sql, str)
+        check_type("Query", "database", self.database, str)
+        check_type("Query", "sql", self.sql, str)
         if "://" not in self.database:
             raise DefinitionError(
                 f"Query: {self.database!r} is not a database URL",
                 "Use, for example, postgresql://db.example.com/shop.",
             )
-        _refuse_secrets("Query", self.database)
+        _reject_secrets("Query", self.database)
         set_fields(self, sql=self.sql.strip().rstrip(";").rstrip())
         if not self.sql:
             raise DefinitionError("Query: sql is empty", "Pass a table name or a SELECT.")
@@ -120,26 +120,26 @@ class Query:
 
 Outside: TypeAlias = Parquet | Delta | Iceberg | Query
 """An external table. ``str()`` returns its unique address, which has no credentials."""
-PLACES: tuple[type[Any], ...] = get_args(Outside)
+EXTERNAL_TYPES: tuple[type[Any], ...] = get_args(Outside)
 
 
-def _checked_path(kind: str, path: str | os.PathLike[str]) -> str:
+def _validate_path(kind: str, path: str | os.PathLike[str]) -> str:
     """Returns the path without a trailing slash. Raises DefinitionError if it is relative."""
-    check_kind(kind, "path", path, str | os.PathLike)
+    check_type(kind, "path", path, str | os.PathLike)
     text = os.fspath(path).rstrip("/")
     if "://" not in text and not os.path.isabs(text):
         raise DefinitionError(
             f"{kind}: {text!r} is a relative path, but jobs run in a different directory",
             'Use an absolute path, such as Path(__file__).parent / "trips".',
         )
-    _refuse_secrets(kind, text)
+    _reject_secrets(kind, text)
     return text
 
 
-def _refuse_secrets(kind: str, address: str) -> None:
+def _reject_secrets(kind: str, address: str) -> None:
     """Raises DefinitionError if the address contains a secret, without revealing the secret."""
     parts = urlsplit(address)
     secrets = [name for name, _ in parse_qsl(parts.query) if name.lower().endswith(_SECRETS)]
     if "://" in address and (parts.password is not None or secrets):
         what = secrets[0] if secrets else "a password"
-        raise DefinitionError(f"{kind}: the address contains {what}", _CREDENTIALS)
+        raise DefinitionError(f"{kind}: the address contains {what}", _CREDENTIALS_HINT)

@@ -13,28 +13,28 @@ from adbc_driver_manager import Error, dbapi
 
 from tondo.features.algebra.view import micros
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.lake import Condition, matching
+from tondo.features.offline.lake import Condition, filter_rows
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import (
-    OutsideTable,
-    Shape,
+    ExternalSchema,
+    ExternalTable,
     Types,
     count_query,
-    quoted,
-    reaching,
+    quote_identifier,
     read_counts,
     select,
+    wrap_driver_errors,
 )
 
 _HINT = "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
-_IN_FILES = ("duckdb", "sqlite")
+_FILE_DATABASES = ("duckdb", "sqlite")
 """Databases whose driver wants a path instead of an address."""
 
 _QUOTES = '"`'
 
 
-class QueryEvents(OutsideTable):
+class QueryEvents(ExternalTable):
     """An unversioned, append-only database table or query.
 
     Its snapshot is the latest ``available_at`` (UTC µs), and 0 while it is empty.
@@ -48,15 +48,15 @@ class QueryEvents(OutsideTable):
     def schema(self) -> pa.Schema:
         """Returns the query's result schema."""
         with self._answer(f"SELECT * FROM {self._from} WHERE 1 = 0") as rows:
-            return pa.schema([(field.name, _stored(field.type)) for field in rows.schema])
+            return pa.schema([(field.name, _storage_type(field.type)) for field in rows.schema])
 
     def latest(self) -> int:
         """The latest time at which a row became available."""
-        column, shape = self.source.available_at, Shape.of(self.source, self.schema())
+        column, shape = self.source.available_at, ExternalSchema.of(self.source, self.schema())
         (table_column,) = shape.needed([column])
-        name = quoted(table_column, self._quote)
+        name = quote_identifier(table_column, self._quote)
         with self._answer(f"SELECT max({name}) AS {name} FROM {self._from}") as rows:
-            (newest,) = (shape.typed(_plain(batch), {column: "time"}) for batch in rows)
+            (newest,) = (shape.typed(_unwrap_extensions(batch), {column: "time"}) for batch in rows)
         times = micros(newest.column(column).drop_null())
         return int(times[0]) if len(times) else 0
 
@@ -67,18 +67,20 @@ class QueryEvents(OutsideTable):
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Streams the rows that were available at the snapshot time."""
         available = Condition(self.source.available_at, "<=", snapshot)
-        shape = Shape.of(self.source, self.schema())
+        shape = ExternalSchema.of(self.source, self.schema())
         bounds = shape.bounds([*where, available])
         query = select(shape.needed(types), self._from, bounds, self._quote)
         with self._answer(query) as rows:
             for batch in rows:
-                yield matching(shape.typed(_plain(batch), types, self._remarks), [available])
+                yield filter_rows(
+                    shape.typed(_unwrap_extensions(batch), types, self._remarks), [available]
+                )
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the current nulls in the given columns with a SQL query."""
-        shape = Shape.of(self.source, self.schema())
+        shape = ExternalSchema.of(self.source, self.schema())
         columns = [name for name in columns if shape.names.get(name) in shape.schema.names]
         with self._answer(count_query(shape, columns, self._from, self._quote)) as result:
             return read_counts(result.read_all(), columns)
@@ -93,27 +95,29 @@ class QueryEvents(OutsideTable):
     def _quote(self) -> str:
         """The identifier quote character. MySQL, for example, uses double quotes for strings."""
         with self._cursor() as cursor:
-            return next((quote for quote in _QUOTES if _is_around_names(quote, cursor)), _QUOTES[0])
+            return next(
+                (quote for quote in _QUOTES if _is_identifier_quote(quote, cursor)), _QUOTES[0]
+            )
 
     @contextmanager
     def _cursor(self) -> Iterator[Any]:
         with (
-            reaching(self.address, _HINT, Error),
-            _connected(self._place.database) as connection,
+            wrap_driver_errors(self.address, _HINT, Error),
+            _connect(self._place.database) as connection,
             connection.cursor() as cursor,
         ):
             yield cursor
 
 
-def _is_around_names(quote: str, cursor: Any) -> bool:
-    name = quoted("n", quote)
+def _is_identifier_quote(quote: str, cursor: Any) -> bool:
+    name = quote_identifier("n", quote)
     with suppress(Error):
         cursor.execute(f"SELECT {name} FROM (SELECT 1 AS {name}) AS t")
         return bool(cursor.fetchone() == (1,))
     return False
 
 
-def _connected(database: str) -> Any:
+def _connect(database: str) -> Any:
     """Connects with the driver for the URL scheme, falling back to ADBC's driver lookup."""
     scheme, _, rest = database.partition("://")
     try:
@@ -122,17 +126,17 @@ def _connected(database: str) -> Any:
         if scheme == "postgresql":
             raise
         return dbapi.connect(database)
-    return driver.connect(rest if scheme in _IN_FILES else database)
+    return driver.connect(rest if scheme in _FILE_DATABASES else database)
 
 
-def _plain(batch: pa.RecordBatch) -> pa.RecordBatch:
+def _unwrap_extensions(batch: pa.RecordBatch) -> pa.RecordBatch:
     """Unwraps database-specific types. PostgreSQL's numeric, for example, becomes a string."""
     columns = [
-        column.storage if column.type != _stored(column.type) else column for column in batch
+        column.storage if column.type != _storage_type(column.type) else column for column in batch
     ]
     return pa.RecordBatch.from_arrays(columns, names=batch.schema.names)
 
 
-def _stored(kind: pa.DataType) -> pa.DataType:
+def _storage_type(kind: pa.DataType) -> pa.DataType:
     is_known = not isinstance(kind, pa.BaseExtensionType) or isinstance(kind, pa.UuidType)
     return kind if is_known else kind.storage_type

@@ -15,28 +15,28 @@ import pyarrow as pa
 from tondo.features.algebra.view import well_formed
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
-from tondo.features.offline.lake import OFFSET, PARTITION, Condition, matching
+from tondo.features.offline.lake import OFFSET, PARTITION, Condition, filter_rows
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
 from tondo.features.reading.casts import kind_of
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import UNITS, Format
-from tondo.features.reading.names import flattened, matched, nested_column, top_columns
+from tondo.features.reading.names import flatten_schema, match_columns, nested_column, top_columns
 from tondo.features.reading.natural import natural_type
 from tondo.features.reading.piece import Piece
-from tondo.features.reading.preview import PreviewColumn, suggested
-from tondo.features.reading.table import typed
+from tondo.features.reading.preview import PreviewColumn, suggested_schema
+from tondo.features.reading.table import cast_piece
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
-_SINCE = datetime(1970, 1, 1, tzinfo=UTC)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _KEYS = {("text", "str"), ("int", "int")}
 _OPERATORS = {"==": "=", "<": "<", ">=": ">="}
 """Operators in SQL."""
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class ExternalSchema:
     """An external table's schema. ``names`` maps source columns to table columns."""
 
     source: Source
@@ -44,9 +44,9 @@ class Shape:
     names: Mapping[str, str]
 
     @classmethod
-    def of(cls, source: Source, schema: pa.Schema) -> Shape:
+    def of(cls, source: Source, schema: pa.Schema) -> ExternalSchema:
         """Matches source columns to table columns. Raises BadInput if a match is ambiguous."""
-        names = matched(source.table, source.columns, flattened(schema)[2].names)
+        names = match_columns(source.table, source.columns, flatten_schema(schema)[2].names)
         return cls(source, schema, names)
 
     def needed(self, columns: Iterable[str]) -> list[str]:
@@ -57,7 +57,7 @@ class Shape:
                 raise Conflict(
                     f"{self.source.table} has no column {name!r}, which source "
                     f"{self.source.name!r} declares",
-                    f"{did_you_mean(name, flattened(self.schema)[2].names, 'columns')} "
+                    f"{did_you_mean(name, flatten_schema(self.schema)[2].names, 'columns')} "
                     "Correct the source's schema, or restore the column's original name.",
                 )
         return top_columns(self.schema, [self.names[name] for name in columns])
@@ -74,7 +74,7 @@ class Shape:
                 continue
             kind = kind_of(self.schema.field(column).type)
             dtype = self.source.columns[condition.column]
-            if dtype == "time" and (bound := _time(condition, kind, self.source.format)):
+            if dtype == "time" and (bound := _time_bound(condition, kind, self.source.format)):
                 bounds.append(Condition(column, *bound))
             elif condition.operator == "==" and (kind, dtype) in _KEYS:
                 bounds.append(Condition(column, "==", condition.value))
@@ -92,7 +92,7 @@ class Shape:
         """
         names = {name: actual for name, actual in self.names.items() if name in types}
         piece = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
-        return typed(
+        return cast_piece(
             self.source.table, piece, types, self.source.format, names, remarks or Remarks()
         )
 
@@ -113,7 +113,7 @@ class Shape:
         self.typed(self.schema.empty_table(), self.source.columns)
 
 
-def _time(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | None:
+def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | None:
     """Converts a time condition (µs) to a bound in the column's type, or None if unsupported."""
     if condition.operator not in ("<", "<=", ">", ">="):
         return None
@@ -124,11 +124,11 @@ def _time(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | 
     since, outwards = timedelta(microseconds=value), timedelta(days=-1 if is_lower else 1)
     with suppress(OverflowError):
         if kind == "time":
-            return operator, _SINCE + since
+            return operator, _EPOCH + since
         if kind == "local time":
-            return operator, (_SINCE + since + outwards).replace(tzinfo=None)
+            return operator, (_EPOCH + since + outwards).replace(tzinfo=None)
         if kind == "day":
-            return operator, (_SINCE + since + 2 * outwards).date()
+            return operator, (_EPOCH + since + 2 * outwards).date()
         if kind == "int" and format.unit is not None:
             return operator, value * UNITS[format.unit] // 10**6 + outwards.days
     return None
@@ -136,9 +136,10 @@ def _time(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | 
 
 def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote: str = '"') -> str:
     """Builds a portable ``SELECT``. Times are string literals that the database casts."""
-    names = ", ".join(quoted(name, quote) for name in columns) or "1"
+    names = ", ".join(quote_identifier(name, quote) for name in columns) or "1"
     parts = [
-        f"{quoted(term.column, quote)} {_OPERATORS[term.operator]} {_value(term.value)}"
+        f"{quote_identifier(term.column, quote)} {_OPERATORS[term.operator]} "
+        f"{_sql_literal(term.value)}"
         for term in where
         if "\\" not in str(term.value)  # which some dialects read as an escape
     ]
@@ -146,9 +147,9 @@ def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote
     return f"SELECT {names} FROM {table}" + (f" WHERE {conditions}" if conditions else "")
 
 
-def count_query(shape: Shape, columns: Sequence[str], table: str, quote: str = '"') -> str:
+def count_query(shape: ExternalSchema, columns: Sequence[str], table: str, quote: str = '"') -> str:
     """Builds a ``SELECT`` that counts all rows and each column's non-null values."""
-    counted = ["*", *(quoted(shape.names[name], quote) for name in columns)]
+    counted = ["*", *(quote_identifier(shape.names[name], quote) for name in columns)]
     counts = (f"count({name}) AS n{number}" for number, name in enumerate(counted))
     return f"SELECT {', '.join(counts)} FROM {table}"
 
@@ -159,12 +160,12 @@ def read_counts(result: pa.Table, columns: Sequence[str]) -> NullCounts:
     return NullCounts(rows, Counter({n: rows - v for n, v in zip(columns, values, strict=True)}))
 
 
-def quoted(name: str, quote: str = '"') -> str:
+def quote_identifier(name: str, quote: str = '"') -> str:
     """Quotes a SQL identifier."""
     return f"{quote}{name.replace(quote, 2 * quote)}{quote}"
 
 
-def _value(value: Any) -> str:
+def _sql_literal(value: Any) -> str:
     """Formats a number, string or time as a SQL literal."""
     if isinstance(value, int):
         return str(value)
@@ -178,7 +179,7 @@ _HIDDEN = {PARTITION: "int", OFFSET: "int"}
 """Columns that exist only in lake tables. They are null in external tables."""
 
 
-class OutsideTable(ABC):
+class ExternalTable(ABC):
     """A source's events, read from an external system; see ``EventTable``.
 
     ``address`` names the table in messages.
@@ -200,14 +201,14 @@ class OutsideTable(ABC):
         """
         schema = self.schema()
         if self.source.schema is None:
-            _, names, flat = flattened(schema)
+            _, names, flat = flatten_schema(schema)
             types = {name: natural_type(flat.field(name).type) for name in names}
             columns = [PreviewColumn(name, dtype, [], why) for name, (dtype, why) in types.items()]
             raise DefinitionError(
                 f"source {self.source.name!r} has no schema",
-                f"Declare the columns that you need:\n{suggested(columns)}",
+                f"Declare the columns that you need:\n{suggested_schema(columns)}",
             )
-        Shape.of(self.source, schema).check()
+        ExternalSchema.of(self.source, schema).check()
 
     @abstractmethod
     def schema(self) -> pa.Schema:
@@ -252,9 +253,9 @@ class OutsideTable(ABC):
 
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns time columns stored as strings, local times, or numbers with a set unit."""
-        shape = Shape.of(self.source, self.schema())
+        shape = ExternalSchema.of(self.source, self.schema())
         is_local = self.source.format.zone not in (None, "UTC")
-        kinds = {field.name: kind_of(field.type) for field in flattened(shape.schema)[2]}
+        kinds = {field.name: kind_of(field.type) for field in flatten_schema(shape.schema)[2]}
         doubtful = ["text", "local time"] if is_local else ["text"]
         doubtful += ["int", "float"] if self.source.format.unit else []
         times = (name for name in columns if self.source.columns[name] == "time")
@@ -283,11 +284,11 @@ class OutsideTable(ABC):
             read_types[name] = types[name]
         yield pa.schema([(name, to_arrow(types[name])) for name in columns]).empty_table()
         for rows in self.rows(snapshot, read_types, where):
-            yield matching(rows.filter(well_formed(rows, source)), where).select(columns)
+            yield filter_rows(rows.filter(well_formed(rows, source)), where).select(columns)
 
 
 @contextmanager
-def reaching(address: str, hint: str, *errors: type[Exception]) -> Iterator[None]:
+def wrap_driver_errors(address: str, hint: str, *errors: type[Exception]) -> Iterator[None]:
     """Re-raises OSError and the given driver errors as Unavailable."""
     expected: tuple[type[Exception], ...] = (OSError, *errors)
     try:
@@ -299,7 +300,7 @@ def reaching(address: str, hint: str, *errors: type[Exception]) -> Iterator[None
         raise Unavailable(f"{address} cannot be read: {why}", hint) from error
 
 
-def open_outside(source: Source) -> OutsideTable:
+def open_external(source: Source) -> ExternalTable:
     """Opens a source's external table lazily, importing only the driver that it needs.
 
     Raises ModuleNotFoundError for a missing extra.

@@ -11,16 +11,16 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput
-from tondo.features.reading.files import DataFile, undamaged
+from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import flattened, nested_column, top_columns
+from tondo.features.reading.names import flatten_schema, nested_column, top_columns
 from tondo.features.reading.pandas_periods import periods_as_text, with_period_texts
-from tondo.features.reading.piece import PIECE_ROWS, Piece, Reader, row_ranges
+from tondo.features.reading.piece import PIECE_ROWS, FileReader, Piece, row_ranges
 from tondo.features.values.dtypes import SCALARS, DType
 
 
 @dataclass(frozen=True, slots=True)
-class ParquetRows(Reader):
+class ParquetRows(FileReader):
     """A Parquet file.
 
     ``instants`` are its INT96 columns. All writers except Impala convert such times to UTC,
@@ -32,7 +32,7 @@ class ParquetRows(Reader):
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ParquetRows:
         """Reads the file's footer."""
-        with _parquet(file) as parquet:
+        with _open_parquet(file) as parquet:
             metadata, stored = parquet.metadata, parquet.schema
             leaves = map(stored.column, range(len(stored.names)))
             int96 = frozenset(leaf.path for leaf in leaves if leaf.physical_type == "INT96")
@@ -41,11 +41,11 @@ class ParquetRows(Reader):
                 pa.field(field.name, SCALARS["time"]) if field.name in instants else field
                 for field in with_period_texts(parquet.schema_arrow)
             ]
-            return cls(file, *flattened(pa.schema(fields)), metadata.num_rows, instants)
+            return cls(file, *flatten_schema(pa.schema(fields)), metadata.num_rows, instants)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """Yields the named columns in batches."""
-        with _parquet(self.file) as parquet:
+        with _open_parquet(self.file) as parquet:
             top = top_columns(parquet.schema_arrow, names)
             first_row = 1
             for batch in parquet.iter_batches(PIECE_ROWS, row_groups=groups, columns=top):
@@ -57,7 +57,7 @@ class ParquetRows(Reader):
 
     def groups(self) -> list[list[int]]:
         """The row groups, in batches of limited size."""
-        with _parquet(self.file) as parquet:
+        with _open_parquet(self.file) as parquet:
             groups = map(parquet.metadata.row_group, range(parquet.metadata.num_row_groups))
             return list(map(list, row_ranges([group.num_rows for group in groups], PIECE_ROWS)))
 
@@ -66,7 +66,7 @@ class ParquetRows(Reader):
         return column.cast(SCALARS["time"]) if name in self.instants else column
 
 
-class ArrowRows(Reader):
+class ArrowRows(FileReader):
     """An Arrow file, in the file or the stream format."""
 
     __slots__ = ()
@@ -75,12 +75,12 @@ class ArrowRows(Reader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ArrowRows:
         """Reads the file's schema."""
         with ExitStack() as stack:
-            return cls(file, *flattened(with_period_texts(_arrow(file, stack)[0])))
+            return cls(file, *flatten_schema(with_period_texts(_open_arrow(file, stack)[0])))
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """Yields the named columns in batches."""
         with ExitStack() as stack:
-            (_, batches), first_row = _arrow(self.file, stack), 1
+            (_, batches), first_row = _open_arrow(self.file, stack), 1
             for batch in batches:
                 batch.validate(full=True)  # corrupt offsets would crash the process
                 for start in range(0, batch.num_rows, PIECE_ROWS):
@@ -95,12 +95,12 @@ def row_count(file: DataFile) -> int:
     """The number of rows if the file records it, else 0."""
     if file.kind != "parquet":
         return 0
-    with _parquet(file) as parquet:
+    with _open_parquet(file) as parquet:
         return int(parquet.metadata.num_rows)
 
 
-def _parquet(file: DataFile) -> pq.ParquetFile:
-    with undamaged(file):
+def _open_parquet(file: DataFile) -> pq.ParquetFile:
+    with wrap_read_errors(file):
         # With pre_buffer, a reader keeps all that it has read until it is closed. Without it, an
         # object storage gets a request for every column.
         return pq.ParquetFile(
@@ -111,7 +111,7 @@ def _parquet(file: DataFile) -> pq.ParquetFile:
         )
 
 
-def _arrow(file: DataFile, stack: ExitStack) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
+def _open_arrow(file: DataFile, stack: ExitStack) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
     source = stack.enter_context(pa.OSFile(str(file.path), "rb"))
     try:
         reader = stack.enter_context(pa.ipc.open_file(source))

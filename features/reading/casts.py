@@ -16,20 +16,20 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
-from tondo.features.reading.cells import corrected, without_unit
+from tondo.features.reading.cells import apply_read_as, strip_unit
 from tondo.features.reading.column import BadColumn, Column
-from tondo.features.reading.numbers import HINTS, bools, floats, ints
+from tondo.features.reading.numbers import HINTS, parse_bools, parse_floats, parse_ints
 from tondo.features.reading.times import (
-    times_of_dates,
-    times_of_local,
-    times_of_numbers,
-    times_of_text,
-    within_calendar,
+    clamp_to_calendar,
+    times_from_dates,
+    times_from_local,
+    times_from_numbers,
+    times_from_text,
 )
 from tondo.features.values.dtypes import DType, as_dtype, element_of, to_arrow
 
 Cast = Callable[[Column, pa.Array], pa.Array]
-_EXACT = 2**53
+_MAX_EXACT_INT = 2**53
 _EXACT_BY_BITS = {16: 2**11, 32: 2**24}
 
 
@@ -40,11 +40,11 @@ def cast_column(
 
     ``values`` is an Arrow array or a list of JSON values.
     """
-    converted = _converted(column, corrected(column, values), dtype)
-    return within_calendar(column, converted) if dtype == "time" else converted
+    converted = _convert(column, apply_read_as(column, values), dtype)
+    return clamp_to_calendar(column, converted) if dtype == "time" else converted
 
 
-def _converted(column: Column, values: Any, dtype: DType) -> pa.Array:
+def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
     if isinstance(values, list):
         return _cast_json(column, values, dtype)
     if isinstance(values, pa.ChunkedArray):
@@ -75,19 +75,19 @@ def kind_of(arrow: pa.DataType) -> str:
     return next(kinds, str(arrow))
 
 
-def _same(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
+def _cast_directly(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
     try:
         return as_dtype(values, dtype)
     except BadInput as error:
         raise column.refused(f": {error.what}", HINTS[dtype]) from None
 
 
-def _floats_of_text(column: Column, values: pa.Array) -> pa.Array:
+def _parse_floats(column: Column, values: pa.Array) -> pa.Array:
     """Parses floats with the column's unit. 12% is 0.12, as in a spreadsheet."""
     texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit is None:
-        return floats(column, texts)
-    numbers = floats(column, without_unit(texts, unit))
+        return parse_floats(column, texts)
+    numbers = parse_floats(column, strip_unit(texts, unit))
     if unit != "%":
         return numbers
     # Moving the decimal point gives the float that the fraction would have; dividing does not.
@@ -98,11 +98,11 @@ def _floats_of_text(column: Column, values: pa.Array) -> pa.Array:
     return pc.if_else(pc.match_substring(texts, "%"), fractions, numbers)
 
 
-def _ints_of_text(column: Column, values: pa.Array) -> pa.Array:
+def _parse_ints(column: Column, values: pa.Array) -> pa.Array:
     texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit == "%":
         raise column.refused(" has percentages, which are fractions", "Declare it as float.")
-    return ints(column, texts if unit is None else without_unit(texts, unit))
+    return parse_ints(column, texts if unit is None else strip_unit(texts, unit))
 
 
 def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
@@ -114,10 +114,12 @@ def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
     raise column.bad_value(bad, numbers[bad].as_py(), why, "Declare the column as int.")
 
 
-def _whole(column: Column, numbers: pa.Array) -> pa.Array:
+def _floats_as_ints(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts whole numbers that were stored as floats because some are missing."""
-    numbers = _widened(column, numbers)
-    exact = pc.and_(pc.equal(pc.floor(numbers), numbers), pc.less_equal(pc.abs(numbers), _EXACT))
+    numbers = _widen_floats(column, numbers)
+    exact = pc.and_(
+        pc.equal(pc.floor(numbers), numbers), pc.less_equal(pc.abs(numbers), _MAX_EXACT_INT)
+    )
     bad = pc.index(pc.fill_null(exact, True), False).as_py()
     if bad >= 0:
         raise column.bad_value(bad, numbers[bad].as_py(), "is not int", HINTS["int"])
@@ -132,17 +134,17 @@ def _ints_as_bools(column: Column, numbers: pa.Array) -> pa.Array:
     return pc.cast(numbers, pa.bool_())
 
 
-def _of_decimals(read: Cast) -> Cast:
+def _decimal_cast(read: Cast) -> Cast:
     """Converts decimals through text: Arrow's cast to float is often wrong in the last digit."""
     return lambda column, numbers: read(replace(column, decimal="."), pc.cast(numbers, pa.string()))
 
 
-def _ids(column: Column, values: pa.Array) -> pa.Array:
+def _format_uuids(column: Column, values: pa.Array) -> pa.Array:
     texts = [None if v is None else str(uuid.UUID(bytes=v)) for v in values.storage.to_pylist()]
     return pa.array(texts, pa.string())
 
 
-def _text_of_bytes(column: Column, values: pa.Array) -> pa.Array:
+def _decode_bytes(column: Column, values: pa.Array) -> pa.Array:
     """Decodes text that is stored as bytes, as Impala and old versions of Spark write it."""
     try:
         return pc.cast(pc.cast(values, pa.binary()), pa.string())
@@ -151,32 +153,32 @@ def _text_of_bytes(column: Column, values: pa.Array) -> pa.Array:
 
 
 CASTS: Mapping[tuple[str, DType], Cast] = {
-    ("text", "bool"): lambda c, v: bools(c, pc.cast(v, pa.string())),
-    ("text", "float"): _floats_of_text,
-    ("text", "int"): _ints_of_text,
+    ("text", "bool"): lambda c, v: parse_bools(c, pc.cast(v, pa.string())),
+    ("text", "float"): _parse_floats,
+    ("text", "int"): _parse_ints,
     ("text", "str"): lambda c, v: pc.cast(v, pa.string()),
-    ("text", "time"): lambda c, v: times_of_text(c, pc.cast(v, pa.string())),
+    ("text", "time"): lambda c, v: times_from_text(c, pc.cast(v, pa.string())),
     ("bool", "bool"): lambda c, v: v,
     ("int", "bool"): _ints_as_bools,
     ("int", "float"): _ints_as_floats,
-    ("int", "int"): lambda c, v: _same(c, v, "int"),
-    ("int", "time"): lambda c, v: times_of_numbers(c, _same(c, v, "int")),
-    ("float", "bool"): lambda c, v: _ints_as_bools(c, _whole(c, v)),
-    ("float", "float"): lambda c, v: _same(c, v, "float"),
-    ("float", "int"): _whole,
-    ("float", "time"): lambda c, v: times_of_numbers(c, _widened(c, v)),
-    ("decimal", "float"): _of_decimals(floats),
-    ("decimal", "int"): _of_decimals(ints),
-    ("time", "time"): lambda c, v: _same(c, v, "time"),
-    ("local time", "time"): times_of_local,
-    ("day", "time"): times_of_dates,
-    ("uuid", "str"): _ids,
-    ("bytes", "str"): _text_of_bytes,
+    ("int", "int"): lambda c, v: _cast_directly(c, v, "int"),
+    ("int", "time"): lambda c, v: times_from_numbers(c, _cast_directly(c, v, "int")),
+    ("float", "bool"): lambda c, v: _ints_as_bools(c, _floats_as_ints(c, v)),
+    ("float", "float"): lambda c, v: _cast_directly(c, v, "float"),
+    ("float", "int"): _floats_as_ints,
+    ("float", "time"): lambda c, v: times_from_numbers(c, _widen_floats(c, v)),
+    ("decimal", "float"): _decimal_cast(parse_floats),
+    ("decimal", "int"): _decimal_cast(parse_ints),
+    ("time", "time"): lambda c, v: _cast_directly(c, v, "time"),
+    ("local time", "time"): times_from_local,
+    ("day", "time"): times_from_dates,
+    ("uuid", "str"): _format_uuids,
+    ("bytes", "str"): _decode_bytes,
 }
 """The conversion for each kind of column and logical type; all others are rejected."""
 
 
-def _widened(column: Column, numbers: pa.Array) -> pa.Array:
+def _widen_floats(column: Column, numbers: pa.Array) -> pa.Array:
     """Widens floats that represent integers or times to float64, replacing NaN with null."""
     bits, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
     if limit := _EXACT_BY_BITS.get(bits):
@@ -188,19 +190,19 @@ def _widened(column: Column, numbers: pa.Array) -> pa.Array:
 def _cast_nested(column: Column, values: pa.Array, dtype: DType, kind: str) -> pa.Array:
     """Converts lists and maps element by element. Text is parsed as JSON."""
     if kind == "text":
-        return _cast_json(column, _parsed(column, values), dtype)
+        return _cast_json(column, _parse_json_cells(column, values), dtype)
     if kind != dtype.partition("<")[0]:
         raise column.refused(f" is {values.type}, but the source declares {dtype}", "")
     if kind == "list":
-        return _nested(column, pc.list_value_length(values), values.flatten(), None, dtype)
+        return _build_nested(column, pc.list_value_length(values), values.flatten(), None, dtype)
     # Arrow cannot flatten maps, so they become lists of their entries.
     offsets = pa.array(values.offsets.to_numpy())
     entries = pa.ListArray.from_arrays(offsets, values.values, mask=values.is_null())
     keys, elements = entries.flatten().flatten()
-    return _nested(column, pc.list_value_length(entries), elements, keys, dtype)
+    return _build_nested(column, pc.list_value_length(entries), elements, keys, dtype)
 
 
-def _nested(
+def _build_nested(
     column: Column, lengths: pa.Array, elements: Any, keys: pa.Array | None, dtype: DType
 ) -> pa.Array:
     """Builds lists, or maps if ``keys`` is given, casting each element like a scalar."""
@@ -217,7 +219,7 @@ def _nested(
         raise column.refused(f" is not {dtype}", "Use strings as keys.") from None
 
 
-def _parsed(column: Column, texts: pa.Array) -> list[Any]:
+def _parse_json_cells(column: Column, texts: pa.Array) -> list[Any]:
     values = []
     for row, text in enumerate(texts.to_pylist()):
         try:
@@ -234,7 +236,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
         return _json_nested(column, values, dtype)
     kinds = {type(value) for value in values} - {type(None)}
     if kinds <= {str}:
-        return _converted(column, pa.array(values, pa.string()), dtype)
+        return _convert(column, pa.array(values, pa.string()), dtype)
     if not kinds <= _JSON[dtype]:
         wrong = kinds - _JSON[dtype]
         row = next(row for row, value in enumerate(values) if type(value) in wrong)
@@ -284,7 +286,7 @@ def _json_nested(column: Column, values: Sequence[Any], dtype: DType) -> pa.Arra
     if element_of(dtype) == "float":  # embeddings may have flags among their numbers
         elements = [float(item) if type(item) is bool else item for item in elements]
     lengths = pa.array([None if value is None else len(value) for value in values], pa.int32())
-    return _nested(
+    return _build_nested(
         column, lengths, elements, pa.array(keys, pa.string()) if is_map else None, dtype
     )
 

@@ -14,7 +14,7 @@ from tondo.features.reading.column import Column
 _SPACES = "[ \u00a0\u202f]*"
 
 
-def corrected(column: Column, values: Any) -> Any:
+def apply_read_as(column: Column, values: Any) -> Any:
     """Applies the column's ``read_as`` replacements to string values.
 
     ``values`` is an Arrow array or a list of JSON values.
@@ -33,10 +33,10 @@ def corrected(column: Column, values: Any) -> Any:
     )
     what = f"column {column.name!r} has values that read_as= turns into null"
     column.remarks.add(what, pc.sum(pc.is_in(texts, null_markers)).as_py() or 0)
-    return replaced(texts, replacements)
+    return replace_values(texts, replacements)
 
 
-def replaced(texts: pa.Array, replacements: Mapping[str, str | None]) -> pa.Array:
+def replace_values(texts: pa.Array, replacements: Mapping[str, str | None]) -> pa.Array:
     """Replaces strings that exactly match a key in ``replacements``."""
     if not replacements:
         return texts
@@ -45,7 +45,7 @@ def replaced(texts: pa.Array, replacements: Mapping[str, str | None]) -> pa.Arra
     return pc.if_else(indices.is_valid(), new, texts)
 
 
-def without_unit(texts: pa.Array, unit: str) -> pa.Array:
+def strip_unit(texts: pa.Array, unit: str) -> pa.Array:
     """Removes a unit before or after numbers. ``-$5``, ``$-5`` and ``($5)`` all become -5."""
     symbol = "".join(re.escape(letter) if letter.isascii() else letter for letter in unit)
     for pattern, replacement in (

@@ -93,9 +93,9 @@ class Column:
 
     def bad_value(self, row: int, value: Any, why: str, hint: str) -> BadColumn:
         """Builds an error for an invalid value. ``row`` is zero-based."""
-        return self.refused_row(row, f"{value!r} {why}", hint)
+        return self.row_error(row, f"{value!r} {why}", hint)
 
-    def refused_row(self, row: int, why: str, hint: str) -> BadColumn:
+    def row_error(self, row: int, why: str, hint: str) -> BadColumn:
         """Builds an error for a zero-based row, without showing its value."""
         row = self._row_of(row)
         return BadColumn(f"{self}{self._row(row)}: {why}", hint, self.name, row)

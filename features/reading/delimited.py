@@ -15,45 +15,45 @@ import pyarrow.csv as csv
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import (
-    encoding_of,
+    detect_encoding,
+    encoding_error,
     open_text,
     plain_text,
-    sample_of,
-    wrong_encoding,
+    read_sample,
 )
-from tondo.features.reading.extra_rows import ExtraRow, kind_of_line
+from tondo.features.reading.extra_rows import ExtraRow, classify_line
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.layout import LaidOut, layout_of
+from tondo.features.reading.layout import TextTableReader, detect_layout
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.quotes import check_quotes
 from tondo.features.values.dtypes import DType
 
 _BLOCK_BYTES = 32 << 20
 _NULLS = ["", "\\N"]
-_SLOW_ROWS = 50_000
+_PYTHON_BATCH_SIZE = 50_000
 _WIDTH = re.compile(r"Row #(?P<row>\d+): Expected \d+ columns, got (?P<fields>\d+)")
-Clean = Callable[[Iterable[bytes]], Iterable[bytes]]
+LineFilter = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
-class _OtherWidth(BadInput):
+class _FieldCountError(BadInput):
     """A line has more or fewer fields than the header."""
 
 
 @dataclass(frozen=True, slots=True)
-class Delimited(LaidOut):
+class DelimitedRows(TextTableReader):
     """A delimited file."""
 
     encoding: str = field(kw_only=True)
 
     @classmethod
-    def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> Delimited:
+    def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> DelimitedRows:
         """Detects the layout. Raises BadInput for an empty file or an unexpected encoding."""
-        encoding = encoding_of(file, format.encoding)
-        sample = sample_of(file, encoding)
+        encoding = detect_encoding(file, format.encoding)
+        sample = read_sample(file, encoding)
         if not sample.strip():
             raise BadInput(f"{file.name} is empty", "Check that it was written completely.")
-        layout = layout_of(sample, columns, format.decimal)
+        layout = detect_layout(sample, columns, format.decimal)
         return cls(file, layout.names, layout.names, layout=layout, encoding=encoding)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
@@ -79,22 +79,22 @@ class Delimited(LaidOut):
 
     def _batches(self, names: Sequence[str], lines: list[ExtraRow]) -> Iterator[list[pa.Array]]:
         """Yields all columns in batches, collecting ragged notes and totals in ``lines``."""
-        read, rows_read = self._slowly if self.layout.spaced else self._by_arrow, 0
+        read, rows_read = self._read_with_python if self.layout.spaced else self._read_with_arrow, 0
         try:
             for columns in read(names, None):
                 yield columns
                 rows_read += len(columns[0])
-        except _OtherWidth:
+        except _FieldCountError:
             # Looking at every line is slow, so it is only done for the files that need it.
             try:
-                for columns in read(names, partial(self._without_notes, lines)):
+                for columns in read(names, partial(self._blank_out_notes, lines)):
                     if rows_read < len(columns[0]):
                         yield [column[rows_read:] for column in columns]
                     rows_read = max(0, rows_read - len(columns[0]))
-            except _OtherWidth as error:
+            except _FieldCountError as error:
                 raise BadInput(error.what, error.hint) from None
 
-    def _without_notes(
+    def _blank_out_notes(
         self, skipped_rows: list[ExtraRow], lines: Iterable[bytes]
     ) -> Iterator[bytes]:
         """Replaces notes and totals that do not have the table's width with empty rows."""
@@ -107,7 +107,7 @@ class Delimited(LaidOut):
                 text = next(filter(None, map(str.strip, cells)), "")
                 # A last line without its end may be what is left of a row.
                 is_whole = is_at_end and line.endswith(b"\n")
-                if text and (kind := kind_of_line(cells, is_at_end=is_whole)):
+                if text and (kind := classify_line(cells, is_at_end=is_whole)):
                     skipped_rows.append(ExtraRow(f"line {number}", kind, text))
                     yield empty
                 else:
@@ -130,7 +130,9 @@ class Delimited(LaidOut):
     def _toggles_quotes(self, line: bytes) -> bool:
         return (line.count(b'"') - line.count(b'\\"') * self.layout.escaped) % 2 == 1
 
-    def _by_arrow(self, names: Sequence[str], clean: Clean | None) -> Iterator[list[pa.Array]]:
+    def _read_with_arrow(
+        self, names: Sequence[str], clean: LineFilter | None
+    ) -> Iterator[list[pa.Array]]:
         columns = [str(index) for index in range(len(self.names))]
         # Other columns only help to recognize totals, so their encoding does not matter.
         types = [pa.string() if name in names else pa.binary() for name in self.names]
@@ -152,16 +154,16 @@ class Delimited(LaidOut):
             newlines_in_values=True,
         )
         if self.layout.has_blank or self.layout.escaped:
-            clean = partial(self._cleaned, clean or iter)
+            clean = partial(self._clean_lines, clean or iter)
         try:
             with plain_text(self.file, self.encoding, clean) as text:
                 for batch in csv.open_csv(text, read_options, parse_options, options):
                     yield list(batch.columns)
         except (pa.ArrowInvalid, OSError, UnicodeDecodeError) as error:
             if "Empty CSV file" not in str(error):
-                raise self._damaged(error) from None
+                raise self._translate_error(error) from None
 
-    def _cleaned(self, preprocess: Clean, lines: Iterable[bytes]) -> Iterator[bytes]:
+    def _clean_lines(self, preprocess: LineFilter, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Removes lines that consist of spaces, except above the header and inside quotes.
 
         If backslashes escape, it also removes ``\\N`` (null), which Arrow would read as N.
@@ -175,7 +177,9 @@ class Delimited(LaidOut):
                 yield null.sub(b"", line) if self.layout.escaped else line
             is_quoted ^= self._toggles_quotes(line)
 
-    def _slowly(self, names: Sequence[str], clean: Clean | None) -> Iterator[list[pa.Array]]:
+    def _read_with_python(
+        self, names: Sequence[str], clean: LineFilter | None
+    ) -> Iterator[list[pa.Array]]:
         """Reads row by row with Python's csv, as Arrow does not skip spaces after separators."""
         indices = range(len(self.names))
         open_stream = partial(plain_text, clean=clean) if clean else open_text
@@ -188,29 +192,29 @@ class Delimited(LaidOut):
                 self._checked(number, cells) for number, cells in enumerate(table, 1) if cells
             )
             try:
-                while rows := list(itertools.islice(valid_rows, _SLOW_ROWS)):
+                while rows := list(itertools.islice(valid_rows, _PYTHON_BATCH_SIZE)):
                     yield [pa.array([row[p] or None for row in rows], pa.string()) for p in indices]
             except UnicodeDecodeError as error:
-                raise self._damaged(error) from None
+                raise self._translate_error(error) from None
 
     def _checked(self, number: int, cells: list[str]) -> list[str]:
         if len(cells) != len(self.names):
-            raise _other_width(self, number, len(cells))
+            raise _field_count_error(self, number, len(cells))
         return cells
 
-    def _damaged(self, error: Exception) -> Exception:
+    def _translate_error(self, error: Exception) -> Exception:
         """Translates a parser error into BadInput if its cause is recognized."""
         if isinstance(error, UnicodeDecodeError) or "invalid UTF8" in str(error):
-            return wrong_encoding(self.file, self.encoding)
+            return encoding_error(self.file, self.encoding)
         if match := _WIDTH.search(str(error)):
             row, fields = int(match["row"]) - self.layout.lines, int(match["fields"])
-            return _other_width(self, row, fields)
+            return _field_count_error(self, row, fields)
         return error
 
 
-def _other_width(file: Delimited, row: int, fields: int) -> BadInput:
+def _field_count_error(file: DelimitedRows, row: int, fields: int) -> BadInput:
     width = "1 field" if fields == 1 else f"{fields} fields"
-    return _OtherWidth(
+    return _FieldCountError(
         f"{file.file.name}, row {row}: {width} instead of {len(file.names)}",
         "Put a value that contains the separator in quotes, and remove lines that are not rows.",
     )

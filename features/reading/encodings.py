@@ -14,24 +14,24 @@ from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile
 
 SAMPLE_BYTES = 1 << 20
-_MARKS = (
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-_NEAR = 16
+_CONTEXT_BYTES = 16
 
 
-def encoding_of(file: DataFile, declared: str | None) -> str:
+def detect_encoding(file: DataFile, declared: str | None) -> str:
     """Detects the encoding from a byte-order mark, falling back to ``declared``, then UTF-8.
 
     UTF-16 without a mark is recognized by its zero bytes.
     """
     with open_bytes(file) as stream:
         start = stream.read(256)
-    for mark, encoding in _MARKS:
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if start.startswith(mark):
             return encoding
     if declared is not None:
@@ -74,7 +74,7 @@ def plain_text(
             yield stream
 
 
-def sample_of(file: DataFile, encoding: str) -> str:
+def read_sample(file: DataFile, encoding: str) -> str:
     """The first megabyte of text. Raises BadInput if the encoding is wrong."""
     try:
         with open_text(file, encoding) as stream:
@@ -82,10 +82,10 @@ def sample_of(file: DataFile, encoding: str) -> str:
         decoder = codecs.getincrementaldecoder("utf-8")()
         return decoder.decode(start).removeprefix("\ufeff")
     except UnicodeDecodeError:
-        raise wrong_encoding(file, encoding) from None
+        raise encoding_error(file, encoding) from None
 
 
-def wrong_encoding(file: DataFile, encoding: str) -> BadInput:
+def encoding_error(file: DataFile, encoding: str) -> BadInput:
     """Builds an error for the first undecodable bytes, showing the line as Windows-1252."""
     decoder, line = codecs.getincrementaldecoder(encoding)(), 1
     with open_bytes(file) as stream:
@@ -99,7 +99,10 @@ def wrong_encoding(file: DataFile, encoding: str) -> BadInput:
                 if not rest.isascii():  # other non-ASCII text decodes, so the encoding is right
                     what = f"{location}: invalid byte sequence"
                     return BadInput(what, "Correct it, and save the file again.")
-                excerpt = before.rpartition(b"\n")[2][-_NEAR:] + after.partition(b"\n")[0][:_NEAR]
+                excerpt = (
+                    before.rpartition(b"\n")[2][-_CONTEXT_BYTES:]
+                    + after.partition(b"\n")[0][:_CONTEXT_BYTES]
+                )
                 return BadInput(
                     f"{location}: not {encoding.upper()} text",
                     f"If it says {excerpt.decode('cp1252', 'replace').strip()!r}, add --encoding "

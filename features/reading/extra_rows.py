@@ -27,9 +27,9 @@ from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
 from tondo.features.reading.subtotals import subtotal_rows
 
 TOTALS, NOTE, UNITS, HEADER = "totals", "a note", "units", "a repeated header"
-_LOOKS = {TOTALS: "a total", NOTE: "a note"}
+_KIND_DESCRIPTIONS = {TOTALS: "a total", NOTE: "a note"}
 Mask = npt.NDArray[np.bool_]
-Verdict = tuple[str, bool]
+RowVerdict = tuple[str, bool]
 """The suspected kind of a non-data row, and whether the classification is certain."""
 
 _SUBTOTAL = r"(?:sub|sous|grand)[ -]?totals?|zwischensumme|gesamt(?:summe|ergebnis)"
@@ -45,7 +45,7 @@ _LONG_LABEL = re.compile(rf"\W*(?:{_TOTAL})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL})\W
 _ONLY_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
 """Words that always label a total and are never names."""
 _MAY_BE_LABEL = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
-_IN_LABELS = b"aAeEuU\xe5\xe8"
+_LABEL_BYTES = b"aAeEuU\xe5\xe8"
 """Bytes for a fast prefilter: every label contains one, but numbers and dates don't."""
 _NOTE = re.compile(
     r"(?:#|\*+|//|--) ?[^\W\d]+ |```|©|[-=_*]{3}|\(?\d[\d,.]* (?:rows?|records?)\b|page \d"
@@ -62,9 +62,9 @@ _NUMBER = re.compile(
 _DATE = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
 _LAST_ROWS = 8
 """The number of trailing rows that are checked for totals regardless of their label."""
-_SAMPLE, _FEWEST = 500, 5
+_SAMPLE_ROWS, _MIN_ROWS = 500, 5
 """The maximum and minimum number of rows used to profile the columns."""
-_USUAL = 0.98
+_MIN_MATCH_FRACTION = 0.98
 _MANY_DIGITS = 4
 """A number with this many significant digits does not equal a sum by chance."""
 
@@ -82,7 +82,7 @@ class ExtraRow:
     is_kept: bool = False
 
 
-def described(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
+def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
     """Yields one message per kind of skipped or suspicious row."""
     for (kind, is_kept), count in Counter((row.kind, row.is_kept) for row in rows).items():
         first = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
@@ -90,14 +90,15 @@ def described(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
         if is_kept:
             label = f" ({first.text[:60]!r})" if first.text else ""
             yield (
-                f"{file}: kept {first.place}, which looks like {_LOOKS[kind]}{label}{more}; "
+                f"{file}: kept {first.place}, which looks like "
+                f"{_KIND_DESCRIPTIONS[kind]}{label}{more}; "
                 "remove it from the file if it is not data"
             )
         else:
             yield f"{file}: skipped {first.place} with {kind} ({first.text[:60]!r}){more}"
 
 
-def kind_of_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
+def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
     """Classifies a line with the wrong field count. Returns None if it may be a damaged row."""
     first, *others = [cell.strip() for cell in cells if cell.strip()]
     if _LONG_LABEL.fullmatch(first) and all(map(_NUMBER.fullmatch, others)):
@@ -135,7 +136,7 @@ def extra_rows(
 
 
 @dataclass(frozen=True, slots=True)
-class _Shape:
+class _ColumnProfile:
     """Properties shared by nearly all cells in a column, and the largest number seen."""
 
     is_filled: bool
@@ -169,11 +170,13 @@ class _Sheet:
             if column.null_count:
                 self._filled -= _mask(column.is_null())
         self._texts = [column for column in columns if _may_have_labels(column)]
-        self._labelled = self._with_labels()
-        self._suspects = (self._labelled | self._sparse() | self._headers()) & (self._filled > 0)
+        self._has_label = self._find_labeled_rows()
+        self._suspects = (self._has_label | self._find_sparse_rows() | self._headers()) & (
+            self._filled > 0
+        )
         self._running: dict[int, npt.NDArray[np.float64]] = {}
-        self._left_out = np.zeros(len(columns))
-        self._group_start = self._rows_left_out = 0
+        self._skipped_sums = np.zeros(len(columns))
+        self._group_start = self._skipped_count = 0
         self._has_subtotals = False
         self._last = self._rows - 1 - int(np.argmax(self._filled[::-1] > 0))
         self._closing = self._last + 1  # the first of the labeled rows at the end
@@ -192,7 +195,7 @@ class _Sheet:
         """Returns a row's cells as strings, with "" for null."""
         return [_text(column[row].as_py()) for column in self._columns]
 
-    def judge(self, row: int, cells: Sequence[str]) -> Verdict | None:
+    def judge(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         """Classifies a row as a header, units, totals or a note. Returns None for data."""
         if [cell.casefold() for cell in cells] == [name.casefold() for name in self._names]:
             return HEADER, True
@@ -210,9 +213,9 @@ class _Sheet:
 
     def leave_out(self, row: int, kind: str) -> None:
         """Excludes a row from the sums of later ones, and starts a new group for subtotals."""
-        self._left_out += np.nan_to_num([self._number(cell) for cell in self.cells(row)])
+        self._skipped_sums += np.nan_to_num([self._number(cell) for cell in self.cells(row)])
         self._group_start = row + 1
-        self._rows_left_out += 1
+        self._skipped_count += 1
         self._has_subtotals |= kind == TOTALS
 
     def subtotals(self, skipped_rows: list[int]) -> dict[int, str]:
@@ -231,7 +234,7 @@ class _Sheet:
             numbers[skipped_rows] = 0
             yield numbers
 
-    def _with_labels(self) -> Mask:
+    def _find_labeled_rows(self) -> Mask:
         labelled = np.zeros(self._rows, np.bool_)
         for column in self._texts:
             # One search through all of a column's bytes is much faster than one for each cell.
@@ -242,7 +245,7 @@ class _Sheet:
                 labelled |= _mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
         return labelled
 
-    def _sparse(self) -> Mask:
+    def _find_sparse_rows(self) -> Mask:
         """Rows with at most half as many cells as others, unless that is common in the file."""
         usual = np.median(self._filled[self._filled > 0]) if self._filled.any() else 0
         sparse: Mask = (self._filled > 0) & (self._filled <= usual / 2)
@@ -260,22 +263,22 @@ class _Sheet:
         return in_any_order | _mask(pc.equal(self._columns[index], self._names[index].encode()))
 
     @cached_property
-    def _shapes(self) -> list[_Shape]:
+    def _shapes(self) -> list[_ColumnProfile]:
         """The shape of each column; empty if there are no ordinary rows."""
         rows = np.flatnonzero(~self._suspects & (self._filled > 0))
         rows = rows[rows != self._last]
         rows = rows[1:] if len(rows) > 1 else rows  # the first may have units
-        sample = pa.array(rows[:: -(len(rows) // _SAMPLE + 1)])
+        sample = pa.array(rows[:: -(len(rows) // _SAMPLE_ROWS + 1)])
         if not len(sample):
             return []
         return [self._shape(column.take(sample).to_pylist()) for column in self._columns]
 
-    def _shape(self, cells: Sequence[bytes | None]) -> _Shape:
+    def _shape(self, cells: Sequence[bytes | None]) -> _ColumnProfile:
         texts = [text for text in map(_text, cells) if not _is_blank(text)]
         numbers = [abs(number) for number in map(self._number, texts) if not math.isnan(number)]
-        threshold = max(1.0, _USUAL * len(texts))
-        return _Shape(
-            is_filled=len(texts) >= _USUAL * len(cells),
+        threshold = max(1.0, _MIN_MATCH_FRACTION * len(texts))
+        return _ColumnProfile(
+            is_filled=len(texts) >= _MIN_MATCH_FRACTION * len(cells),
             is_number=len(numbers) >= threshold,
             is_date=sum(_DATE.fullmatch(text) is not None for text in texts) >= threshold,
             has_digits=sum(map(_has_digits, texts)) >= threshold,
@@ -283,7 +286,7 @@ class _Sheet:
             largest=max(numbers, default=0.0),
         )
 
-    def _blanks(self, cells: Sequence[str]) -> list[_Shape]:
+    def _blanks(self, cells: Sequence[str]) -> list[_ColumnProfile]:
         """Returns the normally filled columns that are blank in this row."""
         pairs = zip(cells, self._shapes, strict=True)
         return [shape for cell, shape in pairs if shape.is_filled and _is_blank(cell)]
@@ -292,8 +295,8 @@ class _Sheet:
         pairs = [(c, s) for c, s in zip(cells, self._shapes, strict=True) if not _is_blank(c)]
         number_cells = [cell for cell, shape in pairs if shape.is_number]
         if not pairs:  # only dashes, for numbers without a unit
-            return self._last >= _FEWEST and not all(cells) and len(self._blanks(cells)) > 2
-        if not number_cells or self._last < _FEWEST or any(map(_NUMBER.fullmatch, number_cells)):
+            return self._last >= _MIN_ROWS and not all(cells) and len(self._blanks(cells)) > 2
+        if not number_cells or self._last < _MIN_ROWS or any(map(_NUMBER.fullmatch, number_cells)):
             return False
         text_cells = [cell for cell, shape in pairs if not shape.is_number]
         if not all(map(_UNIT.fullmatch, text_cells)):
@@ -301,19 +304,19 @@ class _Sheet:
         is_known = any(map(_UNIT.fullmatch, number_cells))
         return is_known or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
 
-    def _as_totals(self, row: int, cells: Sequence[str]) -> Verdict | None:
+    def _as_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         texts = [i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))]
         for index in texts:
             if _LABEL.fullmatch(cells[index]) or _LONG_LABEL.fullmatch(cells[index]):
-                return self._as_labelled_totals(row, cells, index, is_alone=len(texts) == 1)
+                return self._as_labeled_totals(row, cells, index, is_alone=len(texts) == 1)
         if texts or row - self._group_start < 3 or not self._stands_out(cells):
             return None
         needed = 1 if self._blanks(cells) else 2
         return (TOTALS, True) if len(self._sums(row, cells)) >= needed else None
 
-    def _as_labelled_totals(
+    def _as_labeled_totals(
         self, row: int, cells: Sequence[str], index: int, *, is_alone: bool
-    ) -> Verdict | None:
+    ) -> RowVerdict | None:
         """Classifies a row that has a label such as Total in column ``index``.
 
         ``is_alone`` means that no other column has text.
@@ -333,7 +336,7 @@ class _Sheet:
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
             # the only one of its kind, below all others.
             column = self._columns[index]
-            if not (is_alone and is_closing and row >= _FEWEST):
+            if not (is_alone and is_closing and row >= _MIN_ROWS):
                 return None
             if pc.equal(column, column[row]).true_count > 1:
                 return None
@@ -386,18 +389,18 @@ class _Sheet:
     def _exceeds_sums(self, row: int, numbers: Mapping[int, float]) -> bool:
         """Checks whether a row could be a total that includes earlier batches of the file."""
         return any(
-            number >= self._running_sums(index)[row] - self._left_out[index] > 20 * largest > 0
+            number >= self._running_sums(index)[row] - self._skipped_sums[index] > 20 * largest > 0
             for index, number in numbers.items()
             for largest in [self._shapes[index].largest]
         )
 
     def _has_means(self, row: int, cells: Sequence[str], label: str) -> bool:
         """Whether all numbers of a row are the means of the rows above, up to rounding."""
-        numbers, count = self._numbers(cells), row - self._rows_left_out
-        if not re.search(_MEAN, label, re.IGNORECASE) or count < _FEWEST:
+        numbers, count = self._numbers(cells), row - self._skipped_count
+        if not re.search(_MEAN, label, re.IGNORECASE) or count < _MIN_ROWS:
             return False
         for index, number in numbers.items():
-            mean = (self._running_sums(index)[row] - self._left_out[index]) / count
+            mean = (self._running_sums(index)[row] - self._skipped_sums[index]) / count
             decimals = len(f"{number:.9f}".rstrip("0").partition(".")[2])
             if abs(number - mean) > (0.51 * 10**-decimals if decimals else 1e-9):
                 return False
@@ -406,7 +409,7 @@ class _Sheet:
     @cached_property
     def _values(self) -> frozenset[str]:
         """Label-like strings that occur in complete rows and are therefore ordinary values."""
-        complete = self._labelled.copy()
+        complete = self._has_label.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
         for column, shape in zip(self._columns, self._shapes, strict=True):
             if shape.is_filled:
@@ -414,7 +417,7 @@ class _Sheet:
         texts = (column.filter(pa.array(complete)).unique() for column in self._columns)
         return frozenset(_text(cell) for column in texts for cell in column.to_pylist())
 
-    def _as_note(self, row: int, cells: Sequence[str]) -> Verdict | None:
+    def _as_note(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         if not self._is_like_a_note(row, cells):
             return None
         index = next(index for index, cell in enumerate(cells) if cell)
@@ -431,7 +434,7 @@ class _Sheet:
         is_at_end = row > self._last - _LAST_ROWS
         if _NOTE.match(text) or (text.endswith(":") and is_at_end):
             return is_at_end or shape.has_digits or shape.is_one_word
-        if len(filled) > 1 or self._last < _FEWEST or _is_blank(text):
+        if len(filled) > 1 or self._last < _MIN_ROWS or _is_blank(text):
             return False
         has_words = re.search(r"[^\W\d]{3}", text) is not None
         if shape.has_digits and has_words and not _has_digits(text):
@@ -459,7 +462,7 @@ class _Sheet:
         indices = []
         for index, number in self._numbers(cells).items():
             running = self._running_sums(index)
-            starts = (self._left_out[index], running[self._group_start])
+            starts = (self._skipped_sums[index], running[self._group_start])
             sums = [running[row] - start for start in starts] if row else [running[-1] - number]
             if number and any(math.isclose(number, s, rel_tol=1e-5, abs_tol=0.011) for s in sums):
                 indices.append(index)
@@ -487,7 +490,7 @@ class _Sheet:
 def _may_have_labels(column: pa.Array) -> bool:
     data = column.buffers()[2]
     text = b"" if data is None else data.to_pybytes()
-    return any(byte in text for byte in _IN_LABELS)
+    return any(byte in text for byte in _LABEL_BYTES)
 
 
 def _mask(flags: pa.Array) -> Mask:

@@ -15,8 +15,8 @@ from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.value_changes import abrupt_change
 
 Floats = npt.NDArray[np.float64]
-_FEWEST_NUMBERS, _FEWEST_TIMES = 10, 50
-_OTHER_SCALE = 8
+_MIN_NUMBERS, _MIN_TIMES = 10, 50
+_MIN_SCALE_RATIO = 8
 """The minimum ratio between two medians that suggests different units."""
 _DAILY_RHYTHM, _SHIFT_HOURS = 0.5, 1.5
 """How concentrated times of day must be (0 to 1), and how far apart, to suggest two zones."""
@@ -59,7 +59,9 @@ def differ_in_scale(small: Floats, large: Floats) -> bool:
     """Whether two samples of positive numbers are so far apart that their units may differ."""
     is_apart = np.quantile(small, 0.75) < np.quantile(large, 0.25)
     is_counter = np.ptp(small) == len(small) - 1
-    return bool(np.median(large) >= _OTHER_SCALE * np.median(small) and is_apart and not is_counter)
+    return bool(
+        np.median(large) >= _MIN_SCALE_RATIO * np.median(small) and is_apart and not is_counter
+    )
 
 
 def _scale_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
@@ -67,7 +69,7 @@ def _scale_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
     medians = {
         path: float(np.median(numbers))
         for path, numbers in sizes.items()
-        if len(np.unique(numbers)) >= _FEWEST_NUMBERS
+        if len(np.unique(numbers)) >= _MIN_NUMBERS
     }
     ranked = sorted(medians, key=lambda path: medians[path])
     # Growth fills the range between the smallest and the largest; a change of unit leaves a gap.
@@ -86,7 +88,7 @@ def _hour_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
     means = {
         path: np.exp(2j * np.pi * (times % DAY) / DAY).mean()
         for path, times in values.items()
-        if len(times) >= _FEWEST_TIMES and np.ptp(times) > 2 * DAY and np.ptp(times % DAY)
+        if len(times) >= _MIN_TIMES and np.ptp(times) > 2 * DAY and np.ptp(times % DAY)
     }
     paths = [path for path, mean in means.items() if abs(mean) > _DAILY_RHYTHM]
     for before, after in pairwise(paths):

@@ -40,7 +40,7 @@ KINDS = {
     ".ods": "workbook",
 }
 COMPRESSED = {".gz": "gzip", ".zst": "zstd", ".zstd": "zstd", ".bz2": "bz2", ".lz4": "lz4"}
-NAMES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
+SUPPORTED_SUFFIXES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
 _NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
 
 
@@ -69,9 +69,9 @@ def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     Raises NotFound for a missing path, and BadInput for an unknown file type, an empty folder, or
     outdated files of a Delta, Iceberg or Hudi table.
     """
-    files = [file for path in paths for file in _files_of(Path(path))]
+    files = [file for path in paths for file in _list_files(Path(path))]
     if not files:
-        raise BadInput("no file was given", f"Pass one or more files: {NAMES}.")
+        raise BadInput("no file was given", f"Pass one or more files: {SUPPORTED_SUFFIXES}.")
     parquet = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
     absolute = [PurePosixPath(file.resolve()) for file in parquet]
     folders = (folder for file in absolute for folder in file.parents)
@@ -88,7 +88,8 @@ def data_file(path: str | Path) -> DataFile:
     if kind is None or (compression and kind not in ("csv", "json")):
         extension = "".join(suffixes[-1:]) or "no suffix"
         raise BadInput(
-            f"{path.name} cannot be read: {extension} is not a known file type", f"Use {NAMES}."
+            f"{path.name} cannot be read: {extension} is not a known file type",
+            f"Use {SUPPORTED_SUFFIXES}.",
         )
     return DataFile(path, kind, compression, FrozenMap(folder_columns(path)))
 
@@ -99,7 +100,7 @@ def file_digest(path: Path) -> str:
         return f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
 
 
-def _files_of(path: Path) -> Iterator[Path]:
+def _list_files(path: Path) -> Iterator[Path]:
     if not path.exists():
         folder = next(folder for folder in path.absolute().parents if folder.exists())
         raise NotFound(f"file {path} not found", f"Check the contents of {folder}.")
@@ -109,7 +110,7 @@ def _files_of(path: Path) -> Iterator[Path]:
     files = [entry for entry, why in _entries(path) if why is None]
     if not files:
         what = "; ".join([f"no files found in {path}", *omission_remarks([path])])
-        raise BadInput(what, f"Pass a file or a folder of files: {NAMES}.")
+        raise BadInput(what, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
     yield from files
 
 
@@ -166,7 +167,7 @@ _ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
 
 
 @contextmanager
-def undamaged(file: DataFile) -> Iterator[None]:
+def wrap_read_errors(file: DataFile) -> Iterator[None]:
     """Converts read errors to BadInput. Remote storage errors propagate unchanged."""
     try:
         yield

@@ -58,7 +58,7 @@ class Format:
     def __post_init__(self) -> None:
         for name, value in self.given().items():
             if name in BY_COLUMN:
-                object.__setattr__(self, name, _checked(name, value))
+                object.__setattr__(self, name, _freeze_option(name, value))
             elif not isinstance(value, str):
                 raise BadInput(f"{name}={value!r} is not a string", "Put it in quotes.")
         if self.times is not None and self.times not in UNITS:
@@ -89,7 +89,7 @@ class Format:
         return {name: value for name, value in parts if value is not None}
 
 
-def _checked(name: str, value: Any) -> Any:
+def _freeze_option(name: str, value: Any) -> Any:
     """Validates a per-column option and returns an immutable copy, or None if it is empty."""
     if name == "optional":
         if isinstance(value, (list, tuple)) and all(isinstance(each, str) for each in value):

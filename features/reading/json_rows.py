@@ -14,7 +14,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
-from tondo.features.reading.encodings import encoding_of, open_text, wrong_encoding
+from tondo.features.reading.encodings import detect_encoding, encoding_error, open_text
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_text import (
@@ -23,15 +23,15 @@ from tondo.features.reading.json_text import (
     parse_json,
     repeated_keys,
 )
-from tondo.features.reading.names import plain
-from tondo.features.reading.piece import Piece, Reader
+from tondo.features.reading.names import normalize_name
+from tondo.features.reading.piece import FileReader, Piece
 from tondo.features.values.dtypes import DType
 
 _PIECE_ROWS = 50_000
-_LINES = 1_000
-_SHOWN = 5
+_BATCH_LINES = 1_000
+_MAX_LISTED = 5
 _CHARACTERS = 1 << 20
-_MOST_CHARACTERS = 32 << 20
+_MAX_OBJECT_CHARS = 32 << 20
 """The size limit for one object of an array, in characters."""
 _SPACE = re.compile(r"[\s,]+")
 _HINT = "Write one JSON object on every line, or an array of objects."
@@ -41,7 +41,7 @@ KeyCheck = Callable[[str, Sequence[str]], None]
 
 
 @dataclass(frozen=True, slots=True)
-class JsonRows(Reader):
+class JsonRows(FileReader):
     """A JSON file.
 
     If the file is a single object, ``document`` holds its rows and ``repeated`` its duplicate keys.
@@ -56,7 +56,7 @@ class JsonRows(Reader):
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
         """Reads the first rows. Raises BadInput if they are not objects."""
-        encoding = encoding_of(file, format.encoding)
+        encoding = detect_encoding(file, format.encoding)
         single, repeated = _single_object(file, encoding)
         document = None if single is None else rows_of(single, columns)
         rows = _rows(file, encoding, document, lambda position, keys: None)
@@ -64,7 +64,7 @@ class JsonRows(Reader):
         top = dict.fromkeys(name for row in sample for name in row)
         names = dict.fromkeys(name for row in sample for name in names_of(row, columns))
         has_objects = any(
-            isinstance(value_of(r, n), dict) for r in sample[:_LINES] for n in columns
+            isinstance(value_of(r, n), dict) for r in sample[:_BATCH_LINES] for n in columns
         )
         # In a document of rows, keys such as "data" are not columns but still hold values.
         reads_every_key = has_objects or (document is not None and document != [single])
@@ -102,7 +102,7 @@ class JsonRows(Reader):
             yield Piece(columns, len(batch), batch[0][0], remarks=remarks)
 
     def _late_fields(self, names: Sequence[str]) -> str:
-        listing = ", ".join(map(repr, names[:_SHOWN])) + ", …" * (len(names) > _SHOWN)
+        listing = ", ".join(map(repr, names[:_MAX_LISTED])) + ", …" * (len(names) > _MAX_LISTED)
         return (
             f"{self.file.name}: skipped {listing}, which the first {_PIECE_ROWS:,} rows do not "
             "have. To load such a field, add it to schema= exactly as the file spells it"
@@ -140,15 +140,17 @@ def _rows(
 ) -> Rows:
     """The file's objects, each with its line number or its position in the array."""
     if document is not None:
-        yield from ((n, _object(file, f"object {n}", row)) for n, row in enumerate(document, 1))
+        yield from (
+            (n, _require_object(file, f"object {n}", row)) for n, row in enumerate(document, 1)
+        )
         return
     try:
         with open_text(file, encoding) as stream:
             text = io.BufferedReader(stream, _CHARACTERS)
             start = text.peek(64)[:64].removeprefix(b"\xef\xbb\xbf").lstrip()
-            yield from (_of_array if start.startswith(b"[") else _of_lines)(file, text, check)
+            yield from (_read_array if start.startswith(b"[") else _read_lines)(file, text, check)
     except UnicodeDecodeError:
-        raise wrong_encoding(file, encoding) from None
+        raise encoding_error(file, encoding) from None
 
 
 def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None, list[str]]:
@@ -162,7 +164,7 @@ def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None
             line, _, rest = start.partition(b"\n")
             if not start.startswith(b"{") or (rest.strip() and line.rstrip().endswith(b"}")):
                 return None, []
-            text = start + stream.read(_MOST_CHARACTERS)
+            text = start + stream.read(_MAX_OBJECT_CHARS)
             document = parse_json(text)
             repeated = repeated_keys(text) if may_repeat_keys(text, document) else []
     except (ValueError, pa.ArrowInvalid, OSError):
@@ -170,16 +172,18 @@ def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None
     return (document, repeated) if isinstance(document, dict) else (None, [])
 
 
-def _of_lines(file: DataFile, lines: io.BufferedReader, check: KeyCheck) -> Rows:
+def _read_lines(file: DataFile, lines: io.BufferedReader, check: KeyCheck) -> Rows:
     non_blank = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
-    while batch := list(itertools.islice(non_blank, _LINES)):
+    while batch := list(itertools.islice(non_blank, _BATCH_LINES)):
         if batch[0][0] == 1:
             batch[0] = (1, batch[0][1].removeprefix(b"\xef\xbb\xbf"))
-        for (number, _), value in zip(batch, _parsed(file, batch, check), strict=True):
-            yield number, _object(file, f"line {number}", value)
+        for (number, _), value in zip(batch, _parse_lines(file, batch, check), strict=True):
+            yield number, _require_object(file, f"line {number}", value)
 
 
-def _parsed(file: DataFile, lines: Sequence[tuple[int, bytes]], check: KeyCheck) -> Iterator[Any]:
+def _parse_lines(
+    file: DataFile, lines: Sequence[tuple[int, bytes]], check: KeyCheck
+) -> Iterator[Any]:
     """Parses JSON lines, first trying all at once because that is much faster."""
     try:
         text = b"[" + b",".join(line for _, line in lines) + b"]"
@@ -202,7 +206,7 @@ def _parsed(file: DataFile, lines: Sequence[tuple[int, bytes]], check: KeyCheck)
         yield value
 
 
-def _of_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Rows:
+def _read_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Rows:
     """Parses one object at a time, to limit memory use."""
     repeated = RepeatedKeys()
     decoder, text = (
@@ -227,7 +231,7 @@ def _of_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Row
             value, offset = decoder.raw_decode(buffer, offset)
         except json.JSONDecodeError as error:
             more = text.read(_CHARACTERS)
-            if not more or len(buffer) - offset > _MOST_CHARACTERS:
+            if not more or len(buffer) - offset > _MAX_OBJECT_CHARS:
                 what = f"{file.name}, object {number}: not JSON ({error.msg})"
                 raise BadInput(what, _HINT) from None
             buffer, offset = buffer[offset:] + more, 0
@@ -235,11 +239,11 @@ def _of_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Row
         if repeated.keys:
             check(f", object {number}", repeated.keys)
             repeated.keys.clear()
-        yield number, _object(file, f"object {number}", value)
+        yield number, _require_object(file, f"object {number}", value)
         number += 1
 
 
-def _object(file: DataFile, location: str, value: Any) -> dict[str, Any]:
+def _require_object(file: DataFile, location: str, value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise BadInput(
             f"{file.name}, {location}: expected a JSON object, found {type(value).__name__}",
@@ -256,16 +260,16 @@ def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
 
     ``columns`` lists the expected columns, if known.
     """
-    if (frame := _of_split(document)) is not None:
+    if (frame := _read_split(document)) is not None:
         return frame
-    column_names = {plain(name) for name in columns}
+    column_names = {normalize_name(name) for name in columns}
     cells = list(document.values())
     if cells and all(isinstance(cell, dict) and cell.keys() == cells[0].keys() for cell in cells):
         if _are_labels(cells[0], column_names) and not _are_labels(document, column_names):
             return [{name: document[name][row] for name in document} for row in cells[0]]
         if _are_labels(document, column_names) and not _are_labels(cells[0], column_names):
             return cells
-    if column_names.isdisjoint(map(plain, document)):
+    if column_names.isdisjoint(map(normalize_name, document)):
         tables = list(_tables(document))
         filled = [table for table in tables if table]
         if len(filled) == 1 or (column_names and tables and not filled):
@@ -273,7 +277,7 @@ def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
     return [document]
 
 
-def _of_split(document: _Row) -> Sequence[_Row] | None:
+def _read_split(document: _Row) -> Sequence[_Row] | None:
     """Reads pandas' orient="split" layout. Returns None for any other layout."""
     names, rows = document.get("columns"), document.get("data")
     if not (isinstance(names, list) and isinstance(rows, list)):
@@ -286,7 +290,7 @@ def _of_split(document: _Row) -> Sequence[_Row] | None:
 def _are_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool:
     """Checks whether the keys are row labels rather than column names."""
     if column_names:
-        return not any(plain(name) in column_names for name in names)
+        return not any(normalize_name(name) in column_names for name in names)
     return all(name.isdigit() for name in names)
 
 

@@ -15,16 +15,16 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.reading.column import UNCLEAR
-from tondo.features.reading.extra_rows import ExtraRow, Mask, described, extra_rows
-from tondo.features.reading.names import plain
-from tondo.features.reading.numbers import decimal_sign
-from tondo.features.reading.piece import Piece, Reader
+from tondo.features.reading.extra_rows import ExtraRow, Mask, describe_extra_rows, extra_rows
+from tondo.features.reading.names import normalize_name
+from tondo.features.reading.numbers import infer_decimal_separator
+from tondo.features.reading.piece import FileReader, Piece
 from tondo.features.values.dtypes import DType
 
 _SEPARATORS = ",;\t|"
 _SEPARATOR_LINE = re.compile(r"sep=(.)\r?\n", re.IGNORECASE)
 _BLANK_LINE = re.compile(r"^ +\r?$", re.MULTILINE)
-_MOST_ABOVE = 50
+_MAX_HEADER_ROWS = 50
 """The number of rows that are searched for the header."""
 _SAMPLE_ROWS = 5_000
 Row = tuple[int, list[str]]
@@ -51,7 +51,7 @@ class Layout:
 
 
 @dataclass(frozen=True, slots=True)
-class LaidOut(Reader):
+class TextTableReader(FileReader):
     """The base class of readers for files in which all values are text."""
 
     layout: Layout = field(kw_only=True)
@@ -69,7 +69,7 @@ class LaidOut(Reader):
         """
         values = {name: columns[self.names.index(name)] for name in names}
         extra = extra_rows(self.names, columns, first_row, self.layout.decimal)
-        remarks = tuple(described(self.file.name, [*extra.values(), *lines]))
+        remarks = tuple(describe_extra_rows(self.file.name, [*extra.values(), *lines]))
         keep = np.zeros(len(columns[0]), np.bool_)
         for column in values.values():
             keep |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
@@ -95,23 +95,23 @@ class LaidOut(Reader):
         return (f"{self.file.name}: skipped row {rows[0]} with {kind}{more}",) if len(rows) else ()
 
 
-def layout_of(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:
+def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:
     """Detects the layout from the beginning of a text.
 
     The header is the row with most of the declared columns, or else the first that is as wide as
     the table.
     """
-    sep_line, declared = _SEPARATOR_LINE.match(text), {plain(name) for name in columns}
+    sep_line, declared = _SEPARATOR_LINE.match(text), {normalize_name(name) for name in columns}
     separators = sep_line[1] if sep_line else _SEPARATORS
-    rows = {each: _with_equal_ends([*_rows(text, each, bool(sep_line))]) for each in separators}
+    rows = {each: _pad_header([*_rows(text, each, bool(sep_line))]) for each in separators}
     separator, header_index = max(
-        ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MOST_ABOVE))),
+        ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MAX_HEADER_ROWS))),
         key=lambda candidate: _score(rows[candidate[0]], candidate[1], declared),
     )
     (lines, names), below = rows[separator][header_index], rows[separator][header_index + 1 :]
     cells = [row for _, row in below]
     spaced = all(cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell)
-    sign = decimal or decimal_of(names, cells, columns, separator)
+    sign = decimal or detect_decimal(names, cells, columns, separator)
     return Layout(
         separator,
         tuple(name.strip() for name in names),
@@ -123,7 +123,7 @@ def layout_of(text: str, columns: Mapping[str, DType], decimal: str | None = Non
     )
 
 
-def decimal_of(
+def detect_decimal(
     names: Sequence[str],
     rows: Sequence[Sequence[str]],
     columns: Mapping[str, DType],
@@ -133,12 +133,14 @@ def decimal_of(
 
     Columns of unknown type are only considered if none is declared as float.
     """
-    types = {plain(name): dtype for name, dtype in columns.items()}
-    kinds = [types.get(plain(name)) for name in names]
+    types = {normalize_name(name): dtype for name, dtype in columns.items()}
+    kinds = [types.get(normalize_name(name)) for name in names]
     relevant_types = ("float",) if "float" in kinds else (None,)
     numbers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k in relevant_types]
     integers = [c for row in rows for c, k in zip(row, kinds, strict=False) if k == "int"]
-    return decimal_sign([*numbers, *integers], integers) or (None if separator == "," else UNCLEAR)
+    return infer_decimal_separator([*numbers, *integers], integers) or (
+        None if separator == "," else UNCLEAR
+    )
 
 
 def _rows(text: str, separator: str, is_named: bool) -> Iterator[Row]:
@@ -148,7 +150,7 @@ def _rows(text: str, separator: str, is_named: bool) -> Iterator[Row]:
             yield reader.line_num, cells
 
 
-def _with_equal_ends(rows: Sequence[Row]) -> Sequence[Row]:
+def _pad_header(rows: Sequence[Row]) -> Sequence[Row]:
     """Adds an empty field to the header if all other rows end with a separator, and it does not."""
     widths = Counter(len(cells) for _, cells in rows)
     width = max(widths, key=widths.__getitem__, default=0)
@@ -160,7 +162,9 @@ def _with_equal_ends(rows: Sequence[Row]) -> Sequence[Row]:
 def _score(rows: Sequence[Row], index: int, columns: Set[str]) -> tuple[int, ...]:
     """Scores a header candidate by declared columns, rows of equal width, and non-empty names."""
     cells = rows[index][1]
-    matches = len(columns & {plain(cell) for cell in cells})
-    same_width = sum(len(other) == len(cells) for _, other in rows[:_MOST_ABOVE]) * (len(cells) > 1)
+    matches = len(columns & {normalize_name(cell) for cell in cells})
+    same_width = sum(len(other) == len(cells) for _, other in rows[:_MAX_HEADER_ROWS]) * (
+        len(cells) > 1
+    )
     names = sum(bool(cell.strip()) for cell in cells[1:])  # pandas and R do not name row numbers
     return matches, same_width, names, -index

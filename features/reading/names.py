@@ -21,7 +21,9 @@ def is_named_like_an_id(name: str) -> bool:
     return bool(_ID.search(name))
 
 
-def matched(file_name: str, columns: Iterable[str], file_columns: Sequence[str]) -> dict[str, str]:
+def match_columns(
+    file_name: str, columns: Iterable[str], file_columns: Sequence[str]
+) -> dict[str, str]:
     """Maps each declared column to its matching name in ``file_columns``, if any.
 
     ``Order ID`` and ``ORDER_ID`` match ``order_id`` unless the file has that name, too. Raises
@@ -30,11 +32,11 @@ def matched(file_name: str, columns: Iterable[str], file_columns: Sequence[str])
     by_spelling: dict[str, list[str]] = {}
     for name in file_columns:
         # macOS stores accents as characters of their own.
-        for spelling in {plain(name), plain(unicodedata.normalize("NFC", name))}:
+        for spelling in {normalize_name(name), normalize_name(unicodedata.normalize("NFC", name))}:
             by_spelling.setdefault(spelling, []).append(name)
     names = {}
     for name in columns:
-        exact, similar = file_columns.count(name), by_spelling.get(plain(name), [])
+        exact, similar = file_columns.count(name), by_spelling.get(normalize_name(name), [])
         if exact > 1:
             raise BadInput(f"{file_name} has two columns {name!r}", "Rename one of them.")
         if not exact and len(similar) > 1:
@@ -46,7 +48,7 @@ def matched(file_name: str, columns: Iterable[str], file_columns: Sequence[str])
     return names
 
 
-def doubled(names: Iterable[str]) -> frozenset[str]:
+def duplicate_names(names: Iterable[str]) -> frozenset[str]:
     """Returns the names that occur more than once."""
     return frozenset(name for name, count in Counter(names).items() if count > 1)
 
@@ -56,7 +58,7 @@ def is_index(name: str) -> bool:
     return _INDEX.fullmatch(name) is not None
 
 
-def plain(name: str) -> str:
+def normalize_name(name: str) -> str:
     """Normalizes a name, so that ``Order ID``, ``order-id`` and ``ORDER_ID`` are equal."""
     return re.sub(r"[\W_]+", "_", name).strip("_").casefold()
 
@@ -74,7 +76,7 @@ def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
         )
 
 
-def flattened(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:
+def flatten_schema(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:
     """Returns the top-level names, the flattened names, and a schema that covers both."""
     flat = [part for field in schema for part in _leaves(field, field.name)]
     parts = [field for field in flat if field.name not in schema.names]

@@ -11,8 +11,8 @@ import pyarrow.compute as pc
 
 from tondo.features.reading.casts import kind_of
 from tondo.features.reading.column import BadColumn, Column, Unclear
-from tondo.features.reading.numbers import MISSING, blanked, floats, strict_cast
-from tondo.features.reading.times import UTC, is_beyond, times_of_text
+from tondo.features.reading.numbers import MISSING, parse_floats, replace_with_null, strict_cast
+from tondo.features.reading.times import UTC, is_outside_calendar, times_from_text
 from tondo.features.values.dtypes import SCALARS, DType
 
 _CODE = r"^\s*(?:[+-]?0\d|\+|-?\d{2,}[eE]\+?\d)"
@@ -25,24 +25,24 @@ _LONG = r"^-?\d{16,}$"
 """Whole numbers with more digits than a float can represent."""
 CODES = f"{_CODE}|{_LONG}"
 """Text that looks like a number, but is an id."""
-_NO_FLOAT = f"{_CODE}|{_SPACED}|{_LONG}"
+_LOSSY_FLOAT = f"{_CODE}|{_SPACED}|{_LONG}"
 Cast = Callable[[Column, pa.Array], pa.Array | None]
 
 
 def _ints(column: Column, texts: pa.Array) -> pa.Array | None:
-    return _lossless(strict_cast(texts, pa.int64()), texts, f"{_CODE}|{_SPACED}|^0x")
+    return _keep_if_lossless(strict_cast(texts, pa.int64()), texts, f"{_CODE}|{_SPACED}|^0x")
 
 
 def _floats(column: Column, texts: pa.Array) -> pa.Array | None:
     if column.decimal in (None, "."):
-        return _lossless(strict_cast(texts, pa.float64()), texts, _NO_FLOAT)
+        return _keep_if_lossless(strict_cast(texts, pa.float64()), texts, _LOSSY_FLOAT)
     try:
-        return _lossless(floats(column, texts), texts, _NO_FLOAT)
+        return _keep_if_lossless(parse_floats(column, texts), texts, _LOSSY_FLOAT)
     except BadColumn:
         return None
 
 
-def _lossless(numbers: pa.Array | None, texts: pa.Array, lossy: str) -> pa.Array | None:
+def _keep_if_lossless(numbers: pa.Array | None, texts: pa.Array, lossy: str) -> pa.Array | None:
     """Returns the numbers if they preserve their text, else None."""
     if numbers is None or pc.any(pc.match_substring_regex(texts, lossy)).as_py():
         return None
@@ -51,7 +51,7 @@ def _lossless(numbers: pa.Array | None, texts: pa.Array, lossy: str) -> pa.Array
 
 def _instants(column: Column, texts: pa.Array) -> pa.Array | None:
     times = strict_cast(texts, UTC)
-    return None if times is None or is_beyond(times) else times
+    return None if times is None or is_outside_calendar(times) else times
 
 
 _KINDS: Mapping[pa.DataType, Cast] = {
@@ -67,7 +67,7 @@ INFERRED = (*_KINDS, pa.null())
 
 
 @dataclass(slots=True)
-class Inference:
+class TypeInference:
     """The types that fit all values of a column seen so far."""
 
     fitting: list[pa.DataType] = field(default_factory=lambda: list(_KINDS))
@@ -75,7 +75,7 @@ class Inference:
 
     def see(self, column: Column, texts: pa.Array) -> None:
         """Narrows the candidate types using another batch of values."""
-        texts = blanked(texts, MISSING)
+        texts = replace_with_null(texts, MISSING)
         if texts.null_count < len(texts):
             self.is_empty = False
             self.fitting = [k for k in self.fitting if _KINDS[k](column, texts) is not None]
@@ -96,7 +96,7 @@ def infer_cast(column: Column, texts: pa.Array, kind: pa.DataType) -> pa.Array:
         what = f"column {column.name!r} has only words such as NA, which were read as null"
         column.remarks.add(what, pc.not_equal(texts, "").true_count)
         return pa.nulls(len(texts))
-    present = blanked(texts, MISSING)
+    present = replace_with_null(texts, MISSING)
     values = _KINDS[kind](column, present)
     if pa.types.is_floating(kind) and pc.count_distinct(values) != pc.count_distinct(present):
         column.remarks.sentences.append(
@@ -145,12 +145,12 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
     if kind_of(values.type) != "text":
         return natural_type(values.type)
     texts = values.cast(pa.string())
-    inference = Inference()
+    inference = TypeInference()
     inference.see(column, texts)
     natural, why = natural_type(inference.type)
     if natural not in ("str", "time") or pc.all(pc.match_substring_regex(texts, r"^\d*$")).as_py():
         return natural, why
-    for dtype, read in (("float", floats), ("time", times_of_text)):
+    for dtype, read in (("float", parse_floats), ("time", times_from_text)):
         # Ids may look like numbers, but must stay strings.
         if dtype == "float" and pc.any(pc.match_substring_regex(texts, CODES)).as_py():
             continue

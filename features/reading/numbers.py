@@ -39,7 +39,7 @@ _AMOUNT = r"\d[\d.,' ]*[.,]\d+"
 _NEGATIVE = rf"^(?:\(({_AMOUNT})\)|({_AMOUNT})-)$"
 """Negative amounts in accounts. Without a separator, (1) may be a footnote and 65- a range."""
 _FIRST_ROWS = 100
-_FEWEST_THOUSANDS = 10
+_MIN_THOUSANDS_MATCHES = 10
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
 _GAP = "[ '\u2019\u00a0\u202f]"
@@ -62,10 +62,10 @@ _INTS = {
     "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|\d{{1,3}}(?:{_GAP}\d{{3}})+"
     r"|\d{1,3}(?:,\d{3}){2,}",
 }
-_TWO_READINGS = r"^[+-]?[1-9]\d{0,2}[.,]\d{3}$"
+_AMBIGUOUS = r"^[+-]?[1-9]\d{0,2}[.,]\d{3}$"
 _TRUE = pa.array(["true", "t", "yes", "y", "on", "1", "1.0"])
 _BOOLS = pa.array([*_TRUE.to_pylist(), "false", "f", "no", "n", "off", "0", "0.0"])
-_PROVES = {
+_UNAMBIGUOUS = {
     sign: re.compile(
         rf"[+-]?(?:\d*{point}(?:\d{{1,2}}|\d{{4,}})|0{point}\d+|\d{{4,}}{point}\d+"
         rf"|\d{{1,3}}(?:{group}\d{{3}})+{point}\d*|\d{{1,3}}(?:{group}\d{{3}}){{2,}})"
@@ -92,28 +92,30 @@ def strict_cast(texts: pa.Array, kind: pa.DataType) -> pa.Array | None:
         return None
 
 
-def decimal_sign(numbers: Iterable[str], whole: Iterable[str] = ()) -> str | None:
+def infer_decimal_separator(numbers: Iterable[str], whole: Iterable[str] = ()) -> str | None:
     """Infers the decimal separator. Returns None if the evidence is missing or conflicting.
 
     ``whole`` are numbers without a fraction.
     """
-    numbers, whole = [_unsigned(n) for n in numbers], [_unsigned(n) for n in whole]
-    separators = _shown(numbers, whole) or _shown(_bare(numbers), _bare(whole))
+    numbers, whole = [_strip_sign(n) for n in numbers], [_strip_sign(n) for n in whole]
+    separators = _implied_separators(numbers, whole) or _implied_separators(
+        _strip_units(numbers), _strip_units(whole)
+    )
     return separators.pop() if len(separators) == 1 else None
 
 
-def _unsigned(text: str) -> str:
+def _strip_sign(text: str) -> str:
     """Strips accounting notation for negative amounts, such as parentheses."""
     text = text.strip().removeprefix("\u2212")
     return text.strip("()-") if text.endswith((")", "-")) and re.match(_NEGATIVE, text) else text
 
 
-def _shown(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
-    separators = {sign for n in numbers for sign, form in _PROVES.items() if form.fullmatch(n)}
+def _implied_separators(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
+    separators = {sign for n in numbers for sign, form in _UNAMBIGUOUS.items() if form.fullmatch(n)}
     return separators | {sign for n in whole for sign, form in _WHOLE.items() if form.fullmatch(n)}
 
 
-def _bare(texts: Iterable[str]) -> list[str]:
+def _strip_units(texts: Iterable[str]) -> list[str]:
     """Returns the numeric part of each value that has a unit."""
     matches = (WITH_UNIT.fullmatch(text) for text in texts if "." in text or "," in text)
     return [match["number"] for match in matches if match and (match["before"] or match["after"])]
@@ -125,13 +127,13 @@ def unit_of(text: str) -> str:
     return (match and (match["before"] or match["after"])) or ""
 
 
-def floats(column: Column, texts: pa.Array) -> pa.Array:
+def parse_floats(column: Column, texts: pa.Array) -> pa.Array:
     """Parses floats. Raises BadColumn for the first value that is invalid or ambiguous."""
     numbers = None if column.decimal == "," else strict_cast(texts, pa.float64())
     if numbers is None:
-        numbers = _numbers(column, texts, "float", pa.float64())
+        numbers = _parse_numbers(column, texts, "float", pa.float64())
     elif column.decimal == UNCLEAR:
-        _check(column, texts, pc.invert(_matches(texts, _TWO_READINGS)), "float")
+        _check(column, texts, pc.invert(_matches(texts, _AMBIGUOUS)), "float")
     if column.decimal != "," and not column.format.decimal:
         column.remarks.add(
             f"column {column.name!r} may need --decimal , for thousands: numbers like 1.250 were "
@@ -151,22 +153,22 @@ def _count_possible_thousands(texts: pa.Array) -> int:
     """Counts numbers like 1.250. Returns 0 if there are few, or any point must be decimal."""
     for part in (texts[:_FIRST_ROWS], texts):  # the first rows usually rule it out
         dotted = pc.utf8_trim_whitespace(part.filter(pc.match_substring(part, ".")))
-        if _matches(dotted, _TWO_READINGS).false_count:
+        if _matches(dotted, _AMBIGUOUS).false_count:
             return 0
-    return len(dotted) if len(dotted) >= _FEWEST_THOUSANDS else 0
+    return len(dotted) if len(dotted) >= _MIN_THOUSANDS_MATCHES else 0
 
 
-def ints(column: Column, texts: pa.Array) -> pa.Array:
+def parse_ints(column: Column, texts: pa.Array) -> pa.Array:
     """Parses whole numbers; 2.0 is accepted."""
     if (numbers := strict_cast(texts, pa.int64())) is not None:
         # Arrow also reads hexadecimal numbers, and lets those from 2^63 on wrap around.
         has_wrapped = pc.and_(pc.less(numbers, 0), pc.starts_with(texts, "0"))
         _check(column, texts, pc.invert(pc.fill_null(has_wrapped, False)), "int")
         return numbers
-    return _numbers(column, blanked(texts, _NOT_A_NUMBER), "int", pa.int64())
+    return _parse_numbers(column, replace_with_null(texts, _NOT_A_NUMBER), "int", pa.int64())
 
 
-def bools(column: Column, texts: pa.Array) -> pa.Array:
+def parse_bools(column: Column, texts: pa.Array) -> pa.Array:
     """Parses booleans, such as true, t, yes and 1."""
     if (values := strict_cast(texts, pa.bool_())) is not None:
         return values
@@ -177,22 +179,22 @@ def bools(column: Column, texts: pa.Array) -> pa.Array:
 
 def tidy(texts: pa.Array) -> pa.Array:
     """Strips spaces, and replaces text for missing values with null."""
-    return blanked(pc.utf8_trim_whitespace(texts), MISSING)
+    return replace_with_null(pc.utf8_trim_whitespace(texts), MISSING)
 
 
-def blanked(texts: pa.Array, words: pa.Array) -> pa.Array:
+def replace_with_null(texts: pa.Array, words: pa.Array) -> pa.Array:
     """Replaces some words, such as NA for missing values, with null."""
     return pc.if_else(pc.is_in(texts, words), pa.scalar(None, pa.string()), texts)
 
 
-def _numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> pa.Array:
+def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> pa.Array:
     sign = "" if column.decimal in (None, UNCLEAR) else column.decimal
     forms = (_FLOATS if dtype == "float" else _INTS)[sign]
     numbers = pc.replace_substring(tidy(texts), "\u2212", "-")
     numbers = pc.replace_substring_regex(numbers, _NEGATIVE, r"-\1\2")
     allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{forms}))$")
     if column.decimal == UNCLEAR:
-        allowed = pc.and_(allowed, pc.invert(_matches(numbers, _TWO_READINGS)))
+        allowed = pc.and_(allowed, pc.invert(_matches(numbers, _AMBIGUOUS)))
     _check(column, texts, pc.or_(allowed, numbers.is_null()), dtype)
     groups = f"{_GAP}|\\." if sign == "," else f"{_GAP}|,"
     numbers = pc.replace_substring_regex(numbers, groups, "")
@@ -218,7 +220,7 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
         return
     text = texts[bad].as_py()
     forms = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
-    number = _unsigned(text).lstrip("+-")
+    number = _strip_sign(text).lstrip("+-")
     candidates = [
         sign for sign in (".", ",") if sign in forms and re.fullmatch(forms[sign], number)
     ]

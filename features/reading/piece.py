@@ -47,7 +47,7 @@ class Piece:
 
 
 @dataclass(frozen=True, slots=True)
-class Reader(ABC):
+class FileReader(ABC):
     """An open file.
 
     ``names`` are its columns, with nested objects flattened (address.city); ``top`` are its

@@ -14,17 +14,17 @@ import pyarrow.compute as pc
 
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, Column
-from tondo.features.reading.delimited import Delimited
+from tondo.features.reading.delimited import DelimitedRows
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import doubled, matched, plain
+from tondo.features.reading.names import duplicate_names, match_columns, normalize_name
 from tondo.features.reading.natural import suggested_type
-from tondo.features.reading.piece import Reader
-from tondo.features.reading.table import open_file, pieces_of
+from tondo.features.reading.piece import FileReader
+from tondo.features.reading.table import open_file, read_pieces
 from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, element_of
 
-_ENOUGH, _MOST_TEXTS = 200, 8
+_MIN_RULE_VALUES, _MAX_CATEGORIES = 200, 8
 """The minimum sample size for suggesting a rule, and the maximum size of an ``is_in`` list."""
 SAMPLE_ROWS = 10_000
 """The number of rows from which types are inferred."""
@@ -62,10 +62,10 @@ def preview(
 ) -> Preview:
     """Reads the beginning of a file, with the types of ``schema`` or with inferred ones."""
     reader, declared = open_file(file, format, schema or {}), schema or {}
-    duplicates = doubled(reader.names)
+    duplicates = duplicate_names(reader.names)
     names = [name for name in reader.names if name and name not in duplicates]
-    declared_names = {header: n for n, header in matched(file.name, declared, names).items()}
-    piece = next(pieces_of(reader, names), None) if names else None
+    declared_names = {header: n for n, header in match_columns(file.name, declared, names).items()}
+    piece = next(read_pieces(reader, names), None) if names else None
     columns = []
     for header in names:
         values = [] if piece is None else piece.columns[header][:SAMPLE_ROWS]
@@ -74,9 +74,9 @@ def preview(
         numbers = None if piece is None else piece.row_numbers
         column = Column(file.name, name, 1, format, decimal, row_numbers=numbers)
         if schema is None or name in schema:
-            columns.append(_previewed(column, values, declared.get(name), rows))
+            columns.append(_preview_column(column, values, declared.get(name), rows))
         else:
-            columns.append(PreviewColumn(name, None, _plain(values[:rows]), "not in the schema"))
+            columns.append(PreviewColumn(name, None, _to_list(values[:rows]), "not in the schema"))
     columns += [
         PreviewColumn(name, None, [], "duplicate column in the file") for name in duplicates if name
     ]
@@ -84,29 +84,31 @@ def preview(
     why = "not found in the file"
     columns += [PreviewColumn(name, None, [], why) for name in declared if name in missing]
     remarks = [text.removeprefix(f"{file.name}: ") for text in piece.remarks] if piece else []
-    return Preview(", ".join([*_form(file, reader), *remarks]), columns)
+    return Preview(", ".join([*_describe_format(file, reader), *remarks]), columns)
 
 
-def _previewed(column: Column, values: Any, declared: DType | None, rows: int) -> PreviewColumn:
+def _preview_column(
+    column: Column, values: Any, declared: DType | None, rows: int
+) -> PreviewColumn:
     try:
         dtype, why = (declared, "") if declared else suggested_type(column, values)
         typed_values = values if dtype is None else cast_column(column, values, dtype)
     except BadColumn as error:
         why = error.what.removeprefix(str(column)).lstrip(",: ")
-        return PreviewColumn(column.name, None, _plain(values[:rows]), why, error.hint)
-    rule = _rule(typed_values) if dtype and not declared else ""
+        return PreviewColumn(column.name, None, _to_list(values[:rows]), why, error.hint)
+    rule = _suggest_rule(typed_values) if dtype and not declared else ""
     return PreviewColumn(
-        column.name, dtype, _plain(typed_values[:rows]), "" if dtype else why, rule=rule
+        column.name, dtype, _to_list(typed_values[:rows]), "" if dtype else why, rule=rule
     )
 
 
-def _rule(values: Any) -> str:
+def _suggest_rule(values: Any) -> str:
     """Suggests a validation rule that all sampled values satisfy, or "" if none applies."""
-    if len(values) < _ENOUGH:
+    if len(values) < _MIN_RULE_VALUES:
         return ""
     if pa.types.is_string(values.type):
         categories = sorted(text for text in values.unique().to_pylist() if text is not None)
-        is_few = 0 < len(categories) <= _MOST_TEXTS
+        is_few = 0 < len(categories) <= _MAX_CATEGORIES
         return f".is_in({json.dumps(categories, ensure_ascii=False)})" if is_few else ""
     if pa.types.is_integer(values.type) or pa.types.is_floating(values.type):
         minimum = pc.min(values).as_py()
@@ -114,7 +116,7 @@ def _rule(values: Any) -> str:
     return ""
 
 
-def _plain(values: Any) -> list[Any]:
+def _to_list(values: Any) -> list[Any]:
     if isinstance(values, list):
         return values
     with suppress(OverflowError):  # times outside datetime's range
@@ -122,10 +124,10 @@ def _plain(values: Any) -> list[Any]:
     return list(values.cast(pa.string()).to_pylist())
 
 
-def _form(file: DataFile, reader: Reader) -> Iterator[str]:
+def _describe_format(file: DataFile, reader: FileReader) -> Iterator[str]:
     """The detected properties of the file, in a few words each."""
     yield file.path.suffix.lstrip(".").lower() if file.compression is None else file.kind
-    if isinstance(reader, Delimited):
+    if isinstance(reader, DelimitedRows):
         yield reader.encoding.upper()
         yield f"separated by {_SEPARATORS.get(reader.layout.separator, reader.layout.separator)}"
         yield f"header in line {reader.layout.lines}"
@@ -138,7 +140,7 @@ def _form(file: DataFile, reader: Reader) -> Iterator[str]:
         yield f"{reader.rows:,} rows"
 
 
-def suggested(columns: Sequence[PreviewColumn]) -> str:
+def suggested_schema(columns: Sequence[PreviewColumn]) -> str:
     """The suggested schema as Python source. Columns whose type is unclear are comments."""
     lines = [
         f'    "{_name(column)}": {python_type(column.type)},'
@@ -165,4 +167,4 @@ def python_type(dtype: DType) -> str:
 
 def _name(column: PreviewColumn) -> str:
     """A column name for a definition, such as order_id for ``Order ID``."""
-    return column.name if _NAME.fullmatch(column.name) else plain(column.name)
+    return column.name if _NAME.fullmatch(column.name) else normalize_name(column.name)

@@ -31,7 +31,7 @@ def check_quotes(file: DataFile, encoding: str, layout: Layout) -> tuple[str, ..
 
 
 @dataclass(slots=True)
-class _Value:
+class _QuotedValue:
     """A quoted value: its first line, and the line breaks and separators in it so far."""
 
     line: int
@@ -53,9 +53,9 @@ class _Scanner:
         self._ordinary = re.compile(rf"[^{special}]*(?:(?:{short}|{literal})[^{special}]*)*", re.S)
         self._inside = re.compile(rf"[^{special}]*(?:(?:{pair})[^{special}]*)*", re.S)
         self._field_end = re.compile(rf" *(?![^{ends}])")
-        self._value: _Value | None = None
+        self._value: _QuotedValue | None = None
         self._line, self._counted = 1, 0
-        self._doubts: dict[str, tuple[int, int]] = {}
+        self._warnings: dict[str, tuple[int, int]] = {}
 
     def scan(self, block: str) -> None:
         """Reads the next lines. Raises BadInput if a stray quote has joined some of them."""
@@ -74,25 +74,25 @@ class _Scanner:
             )
         return tuple(
             f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: {what}. {_HINT}"
-            for what, (line, count) in self._doubts.items()
+            for what, (line, count) in self._warnings.items()
         )
 
     def _skip(self, block: str, at: int) -> int:
         """Moves past the next quote that needs a closer look, which may open a value."""
-        at = start = _end(self._ordinary, block, at)
+        at = start = _match_end(self._ordinary, block, at)
         while self._layout.spaced and start and block[start - 1] == " ":
             start -= 1
         if block.startswith('"', at) and block[start - 1 : start] in self._field_starts:
-            self._value = _Value(self._line_at(block, at))
+            self._value = _QuotedValue(self._line_at(block, at))
         return at + 1
 
     @property
     def _field_starts(self) -> tuple[str, ...]:
         return "", "\r", "\n", self._layout.separator
 
-    def _read_value(self, block: str, at: int, value: _Value) -> int:
+    def _read_value(self, block: str, at: int, value: _QuotedValue) -> int:
         """Moves past the closing quote, or to the end of the block."""
-        end = _end(self._inside, block, at)
+        end = _match_end(self._inside, block, at)
         value.breaks += len(_BREAKS.findall(block, at, end))
         value.breaks -= at == 0 and block[0] in "\r\n"  # blank lines continue the previous break
         value.separators += block.count(self._layout.separator, at, end)
@@ -101,7 +101,7 @@ class _Scanner:
         self._value, line = None, self._line_at(block, end)
         if self._field_end.match(block, end + 1):
             if 0 < value.separators == value.breaks * (len(self._layout.names) - 1):
-                self._doubt(value, "lines that look like rows are read as one quoted value")
+                self._warn(value, "lines that look like rows are read as one quoted value")
         elif value.breaks:
             raise BadInput(
                 f"{self._name}, line {value.line}: a quote is not closed before the next one, "
@@ -109,12 +109,12 @@ class _Scanner:
                 f"Close it. {_HINT}",
             )
         elif line > self._layout.lines:
-            self._doubt(value, "text follows a closing quote, so the quotes are dropped")
+            self._warn(value, "text follows a closing quote, so the quotes are dropped")
         return end + 1
 
-    def _doubt(self, value: _Value, what: str) -> None:
-        line, count = self._doubts.get(what, (value.line, 0))
-        self._doubts[what] = line, count + 1
+    def _warn(self, value: _QuotedValue, what: str) -> None:
+        line, count = self._warnings.get(what, (value.line, 0))
+        self._warnings[what] = line, count + 1
 
     def _line_at(self, block: str, at: int) -> int:
         """Returns the line number at an offset. Offsets must not decrease between calls."""
@@ -125,6 +125,6 @@ class _Scanner:
         return self._line
 
 
-def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
+def _match_end(pattern: re.Pattern[str], text: str, at: int) -> int:
     match = pattern.match(text, at)
     return match.end() if match else at

@@ -37,7 +37,7 @@ _DAY = r"(?P<day>\d{1,2})(?:st|nd|rd|th|er)?"
 _MONTH = r"(?P<month>[^\W\d_]{3,10})\.?"
 _YEAR = r"(?P<year>\d{4}|'?\d\d)"
 _REST = r"(?P<rest>[ ,:t].*)?"
-_WITH_NAMES = tuple(
+_MONTH_NAME_PATTERNS = tuple(
     re.compile(form)
     for form in (
         rf"{_DAY}(?:\.? | of | de |[-/.])?{_MONTH}(?:,? | de |[-/.])?{_YEAR}{_REST}",
@@ -64,7 +64,7 @@ _CLOCK_CHANGES = tuple(
 )
 
 
-def respelled(text: str, order: str | None) -> tuple[str, bool]:
+def normalize_date(text: str, order: str | None) -> tuple[str, bool]:
     """Rewrites a date in numeric form. Also returns whether the century was assumed.
 
     ``order`` is the field order for dates such as 01/02/25. Unrecognized text is returned
@@ -77,18 +77,20 @@ def respelled(text: str, order: str | None) -> tuple[str, bool]:
     if match := _NUMERIC.fullmatch(plain):
         first, _, middle, last, rest = match.groups()
         if len(first) == 4 or len(last) == 4:
-            return f"{first}/{middle}/{last}{_clock(rest)}", False
+            return f"{first}/{middle}/{last}{_normalize_clock(rest)}", False
         if order == "year-first" and len(first) == 2:
-            return f"{_year(first)}/{middle}/{last}{_clock(rest)}", True
+            return f"{_expand_year(first)}/{middle}/{last}{_normalize_clock(rest)}", True
         if order in ("day-first", "month-first") and len(last) == 2:
-            return f"{first}/{middle}/{_year(last)}{_clock(rest)}", True
+            return f"{first}/{middle}/{_expand_year(last)}{_normalize_clock(rest)}", True
     # Without the option, Nov-25 could also be a day.
-    for form in (*_WITH_NAMES, _MONTH_AND_SHORT_YEAR) if order == MONTHS else _WITH_NAMES:
+    for form in (
+        (*_MONTH_NAME_PATTERNS, _MONTH_AND_SHORT_YEAR) if order == MONTHS else _MONTH_NAME_PATTERNS
+    ):
         if (match := form.fullmatch(plain)) and match["month"] in _MONTHS:
             parts = match.groupdict()
             year = parts["year"].lstrip("'")
-            date = f"{_year(year)}/{_MONTHS[parts['month']]}/{parts.get('day', 1)}"
-            return f"{date}{_clock(parts.get('rest'))}", len(year) == 2
+            date = f"{_expand_year(year)}/{_MONTHS[parts['month']]}/{parts.get('day', 1)}"
+            return f"{date}{_normalize_clock(parts.get('rest'))}", len(year) == 2
     return text, False
 
 
@@ -105,7 +107,7 @@ def date_of_digits(number: int, order: str) -> str:
     else:
         day, month, year = digits[:2], digits[2:4], digits[4:]
         day, month = (month, day) if order == "month-first" else (day, month)
-    year = _year(year)
+    year = _expand_year(year)
     return f"{year}-{month}-{day}" if year[:2] in ("19", "20") else digits
 
 
@@ -119,13 +121,13 @@ def month_number(word: str) -> int | None:
     return _MONTHS.get(word)
 
 
-def _year(digits: str) -> str:
+def _expand_year(digits: str) -> str:
     if len(digits) == 4:
         return digits
     return f"{20 if int(digits) < PIVOT else 19}{digits}"
 
 
-def _clock(rest: str | None) -> str:
+def _normalize_clock(rest: str | None) -> str:
     text = rest or ""
     for pattern, replacement in _CLOCK_CHANGES:
         text = pattern.sub(replacement, text)

@@ -14,11 +14,11 @@ from tondo.features.reading.spelled_dates import PIVOT
 
 Integers = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
-_EXACT = 2**53
+_MAX_EXACT_INT = 2**53
 
 
 @dataclass(frozen=True, slots=True)
-class _Form:
+class _CompactFormat:
     """A compact time format, such as YYYYMMDDhhmm.
 
     ``unit`` is the unit in which such numbers are also plausible Unix timestamps, if any.
@@ -50,29 +50,31 @@ class _Form:
 
 
 _FORMS = (
-    _Form("YYYYMMDDhh", "s"),
-    _Form("YYMMDDhhmm", "s", first_year=2020),  # smaller numbers are today's seconds since 1970
-    _Form("YYYYMMDDhhmm", "ms", is_evident=True),  # as milliseconds, all would be in 1976
-    _Form("YYMMDDhhmmss", "ms"),
-    _Form("YYMMDDhhmmssfff", "us"),
-    _Form("YYYYMMDDhhmmssff", "us"),
-    _Form("YYYYMMDDhhmmssfff", is_evident=True),
+    _CompactFormat("YYYYMMDDhh", "s"),
+    _CompactFormat(
+        "YYMMDDhhmm", "s", first_year=2020
+    ),  # smaller numbers are today's seconds since 1970
+    _CompactFormat("YYYYMMDDhhmm", "ms", is_evident=True),  # as milliseconds, all would be in 1976
+    _CompactFormat("YYMMDDhhmmss", "ms"),
+    _CompactFormat("YYMMDDhhmmssfff", "us"),
+    _CompactFormat("YYYYMMDDhhmmssff", "us"),
+    _CompactFormat("YYYYMMDDhhmmssfff", is_evident=True),
 )
 
 
 def are_stamps(numbers: pa.Array) -> pa.Array:
     """Marks the numbers that match the majority's compact time format, if there is one."""
-    whole = _whole(numbers)
+    whole = _to_integers(numbers)
     forms = _likely_forms(whole)
     return pa.array(forms[0].read(whole)[1] if forms else np.zeros(len(whole), np.bool_))
 
 
-def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
+def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
     """Parses compact times as local times. Returns None if the numbers are not compact times.
 
     Raises Unclear if the format does not say how to read them, and BadColumn for an invalid one.
     """
-    whole = _whole(numbers)
+    whole = _to_integers(numbers)
     if not (forms := _likely_forms(whole)):
         return None
     form, is_null = forms[0], numbers.is_null().to_numpy(zero_copy_only=False)
@@ -85,7 +87,7 @@ def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
         )
         raise column.bad_value(int(bad[0]), numbers[bad[0]].as_py(), why, hint)
     row = int(np.argmax(is_valid))
-    if pa.types.is_floating(numbers.type) and whole[row] > _EXACT:
+    if pa.types.is_floating(numbers.type) and whole[row] > _MAX_EXACT_INT:
         why = "has lost its last digits, because it is stored as a float"
         raise column.bad_value(row, int(whole[row]), why, "Store the column as text or integers.")
     if len(forms) > 1:
@@ -103,7 +105,7 @@ def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
     return pa.array(micros, pa.timestamp("us"), mask=is_null)
 
 
-def _whole(numbers: pa.Array) -> Integers:
+def _to_integers(numbers: pa.Array) -> Integers:
     """The numbers as integers; 0 for those that are missing, fractional or too large."""
     values = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
     if values.dtype.kind == "f":
@@ -111,7 +113,7 @@ def _whole(numbers: pa.Array) -> Integers:
     return np.asarray(values, np.int64)
 
 
-def _likely_forms(numbers: Integers) -> list[_Form]:
+def _likely_forms(numbers: Integers) -> list[_CompactFormat]:
     """Returns the formats that fit most numbers, so that one typo cannot change the result."""
     sample = numbers[numbers != 0]
     sample = np.unique(sample[:: len(sample) // 1_000 + 1])

@@ -16,8 +16,8 @@ LABELS = [
         spell(word) for word in _WORDS for spell in (str, str.capitalize, str.title, str.upper)
     )
 ]
-_FEWEST_ROWS, _MANY_ROWS = 2, 200
-_FEWEST_TERMS = 1.5
+_MIN_ROWS, _MANY_ROWS = 2, 200
+_MIN_TERMS = 1.5
 """The minimum average number of rows per subtotal."""
 
 
@@ -32,7 +32,7 @@ def subtotal_rows(
     for column in texts:
         matches = pc.index_in(column, pa.array(LABELS).cast(column.type))
         count = len(column) - matches.null_count
-        if not _FEWEST_ROWS <= count <= matches.null_count / _FEWEST_TERMS:
+        if not _MIN_ROWS <= count <= matches.null_count / _MIN_TERMS:
             continue
         is_total = matches.is_valid().to_numpy(zero_copy_only=False)
         if any(_have_same_sum(each[is_total], each[~is_total]) for each in numbers()):
@@ -43,7 +43,7 @@ def subtotal_rows(
 
 def _have_same_sum(totals: npt.NDArray[np.float64], terms: npt.NDArray[np.float64]) -> bool:
     totals, terms = (each[np.isfinite(each) & (each != 0)] for each in (totals, terms))
-    if not _FEWEST_ROWS <= len(totals) <= len(terms) / _FEWEST_TERMS:
+    if not _MIN_ROWS <= len(totals) <= len(terms) / _MIN_TERMS:
         return False
     # A piece of a large file has only some of the rows of each group.
     tolerance = 0.05 if len(totals) >= _MANY_ROWS else 1e-4

@@ -13,44 +13,48 @@ from tondo.features.errors import BadInput
 from tondo.features.reading.arrow_files import ArrowRows, ParquetRows
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column, Remarks
-from tondo.features.reading.delimited import Delimited
-from tondo.features.reading.files import DataFile, undamaged
+from tondo.features.reading.delimited import DelimitedRows
+from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
-from tondo.features.reading.layout import LaidOut
-from tondo.features.reading.names import doubled, is_index, matched
-from tondo.features.reading.natural import INFERRED, Inference, infer_cast
-from tondo.features.reading.piece import Piece, Reader
+from tondo.features.reading.layout import TextTableReader
+from tondo.features.reading.names import duplicate_names, is_index, match_columns
+from tondo.features.reading.natural import INFERRED, TypeInference, infer_cast
+from tondo.features.reading.piece import FileReader, Piece
 from tondo.features.reading.typed_totals import totals_remarks
 from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, from_arrow, to_arrow
 
 _READERS: Mapping[str, Any] = {
     "arrow": ArrowRows,
-    "csv": Delimited,
+    "csv": DelimitedRows,
     "json": JsonRows,
     "parquet": ParquetRows,
     "workbook": SheetRows,
 }
 
 
-def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> Reader:
+def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> FileReader:
     """Opens a file, using ``columns`` to help detect the header and the decimal separator.
 
     Raises BadInput if the content does not match the suffix.
     """
-    with undamaged(file):
-        reader: Reader = _READERS[file.kind].open(file, format, columns)
+    with wrap_read_errors(file):
+        reader: FileReader = _READERS[file.kind].open(file, format, columns)
         return reader
 
 
-def pieces_of(
-    reader: Reader, names: Sequence[str], groups: Sequence[int] | None = None
+def read_pieces(
+    reader: FileReader, names: Sequence[str], groups: Sequence[int] | None = None
 ) -> Iterator[Piece]:
     """Yields the named columns of an open file in batches. Raises BadInput if it is corrupt."""
-    with undamaged(reader.file):
+    with wrap_read_errors(reader.file):
         for piece in reader.pieces(names, groups):
-            remarks = () if isinstance(reader, LaidOut) else totals_remarks(reader.file.name, piece)
+            remarks = (
+                ()
+                if isinstance(reader, TextTableReader)
+                else totals_remarks(reader.file.name, piece)
+            )
             yield replace(piece, remarks=(*piece.remarks, *remarks))
 
 
@@ -63,7 +67,7 @@ class TypedRows:
     """
 
     file: DataFile
-    reader: Reader
+    reader: FileReader
     schema: Mapping[str, DType]
     format: Format
     names: Mapping[str, str]
@@ -74,7 +78,7 @@ class TypedRows:
         """Opens the file, and finds the schema's columns in it and in its folders."""
         reader = open_file(file, format, schema)
         names = [name for name in schema if not name.startswith("__")]  # skip internal columns
-        return cls(file, reader, schema, format, matched(file.name, names, reader.names))
+        return cls(file, reader, schema, format, match_columns(file.name, names, reader.names))
 
     @property
     def columns(self) -> Collection[str]:
@@ -94,11 +98,11 @@ class TypedRows:
         if self.file.kind == "json":  # a field may first appear after the rows that gave the names
             absent = (n for n in self.schema if n not in names and n not in self.file.folders)
             names |= {name: name for name in absent if not name.startswith("__")}
-        for piece in pieces_of(self.reader, list(names.values()), groups):
-            yield typed(self.file, piece, self.schema, self.format, names, self.remarks)
+        for piece in read_pieces(self.reader, list(names.values()), groups):
+            yield cast_piece(self.file, piece, self.schema, self.format, names, self.remarks)
 
 
-def typed(
+def cast_piece(
     file: DataFile | str,
     piece: Piece,
     schema: Mapping[str, DType],
@@ -119,7 +123,7 @@ def typed(
             arrays[name] = cast_column(column, piece.columns[names[name]], dtype)
             _compare_with_folder(column, arrays[name], folders.get(name), dtype)
         elif folders.get(name) is not None:
-            arrays[name] = _repeated(column, folders[name], dtype, piece.rows)
+            arrays[name] = _constant_column(column, folders[name], dtype, piece.rows)
         else:
             arrays[name] = pa.nulls(piece.rows, to_arrow(dtype))
     return pa.table(arrays)
@@ -140,7 +144,7 @@ def _compare_with_folder(column: Column, values: pa.Array, text: str | None, dty
     column.remarks.add(what, len(values) - equal)
 
 
-def _repeated(column: Column, text: str | None, dtype: DType, rows: int) -> pa.Array:
+def _constant_column(column: Column, text: str | None, dtype: DType, rows: int) -> pa.Array:
     value = cast_column(column, pa.array([text], pa.string()), dtype)
     return pa.repeat(value[0], rows)
 
@@ -154,7 +158,7 @@ class WholeFiles:
     independent of the file's size.
     """
 
-    files: Sequence[Reader]
+    files: Sequence[FileReader]
     needed: Mapping[str, DType]
     format: Format
     schema: pa.Schema
@@ -175,7 +179,7 @@ class WholeFiles:
         folders = []  # columns that are only in folder names
         for name in dict.fromkeys(name for file in files for name in file.folders):
             if name not in names:
-                inference = Inference()
+                inference = TypeInference()
                 texts = pa.array([file.folders.get(name) for file in files], pa.string())
                 inference.see(Column("folders", name), texts)
                 folders.append((name, to_arrow(needed[name]) if name in needed else inference.type))
@@ -191,7 +195,7 @@ class WholeFiles:
         """Yields the rows of all files in order, in batches."""
         for reader in self.files:
             names = _names(reader, self.needed)
-            for piece in pieces_of(reader, list(names.values())):
+            for piece in read_pieces(reader, list(names.values())):
                 self.remarks.sentences += piece.remarks
                 columns = [self._column(reader.file, piece, names, field) for field in self.schema]
                 yield pa.Table.from_arrays(columns, schema=self.schema)
@@ -221,35 +225,35 @@ class WholeFiles:
         return pa.repeat(_cast(column, texts, field, self.needed)[0], piece.rows)
 
 
-def _names(reader: Reader, needed: Mapping[str, DType]) -> dict[str, str]:
+def _names(reader: FileReader, needed: Mapping[str, DType]) -> dict[str, str]:
     """Maps the names of the resulting columns to those in the file.
 
     Raises BadInput if two columns have the same name.
     """
     names = [name for name in reader.top if name]
-    for duplicate in doubled(names):
+    for duplicate in duplicate_names(names):
         raise BadInput(f"{reader.file.name} has two columns {duplicate!r}", "Rename one of them.")
     parts = [name for name in needed if name in reader.names and name not in names]
-    in_file = matched(reader.file.name, needed, [*names, *parts])
+    in_file = match_columns(reader.file.name, needed, [*names, *parts])
     renamed = {header: name for name, header in in_file.items()}
     return {renamed.get(name, name): name for name in [*names, *parts]}
 
 
-def _schema(reader: Reader, needed: Mapping[str, DType], format: Format) -> pa.Schema:
+def _schema(reader: FileReader, needed: Mapping[str, DType], format: Format) -> pa.Schema:
     """Returns a file's schema from its declared, native or inferred column types."""
     names = _names(reader, needed)
     if (schema := reader.schema) is not None:
         types = {name: schema.field(header).type for name, header in names.items()}
-        return pa.schema([(name, _declared(types[name], needed.get(name))) for name in names])
+        return pa.schema([(name, _resolve_type(types[name], needed.get(name))) for name in names])
     others = {name: header for name, header in names.items() if name not in needed}
     if reader.file.kind == "json":
-        types = _of_json(reader, others)
+        types = _infer_json_types(reader, others)
     else:
-        types = _of_text(reader, others, format)
+        types = _infer_text_types(reader, others, format)
     return pa.schema([(n, to_arrow(needed[n]) if n in needed else types[n]) for n in names])
 
 
-def _declared(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
+def _resolve_type(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
     """Chooses a required column's type, keeping the file's type if features support it.
 
     A join then rejects keys of another type. Only times are converted from numbers and text.
@@ -263,9 +267,11 @@ def _declared(kind: pa.DataType, dtype: DType | None) -> pa.DataType:
     return kind if is_kept else to_arrow(dtype)
 
 
-def _of_text(reader: Reader, names: Mapping[str, str], format: Format) -> dict[str, pa.DataType]:
-    inferences = {name: Inference() for name in names}
-    for piece in pieces_of(reader, list(names.values())) if names else ():
+def _infer_text_types(
+    reader: FileReader, names: Mapping[str, str], format: Format
+) -> dict[str, pa.DataType]:
+    inferences = {name: TypeInference() for name in names}
+    for piece in read_pieces(reader, list(names.values())) if names else ():
         for name, header in names.items():
             decimal = piece.decimal or format.decimal
             column = Column(reader.file.name, name, piece.first_row, format, decimal)
@@ -273,9 +279,9 @@ def _of_text(reader: Reader, names: Mapping[str, str], format: Format) -> dict[s
     return {name: inference.type for name, inference in inferences.items()}
 
 
-def _of_json(reader: Reader, names: Mapping[str, str]) -> dict[str, pa.DataType]:
+def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str, pa.DataType]:
     types = {name: pa.null() for name in names}
-    for piece in pieces_of(reader, list(names.values())):
+    for piece in read_pieces(reader, list(names.values())):
         for name, header in names.items():
             try:
                 kind = pa.array(piece.columns[header]).type

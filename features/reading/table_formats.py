@@ -32,22 +32,22 @@ def check_files_are_current(
     ``scheme``, such as ``s3://``, turns a path on the storage into an address.
     """
     for root in sorted(set(folders)):
-        delta, iceberg, hudi = (_names_in(storage, root / name) for name in METADATA_FOLDERS)
+        delta, iceberg, hudi = (_list_file_names(storage, root / name) for name in METADATA_FOLDERS)
         if not (delta or iceberg or hudi):
             continue
         inside, address = [file for file in files if file.is_relative_to(root)], f"{scheme}{root}"
         if delta and _has_old_delta_files(storage, root, delta, inside):
-            raise _refusal(address, "a Delta", f"Delta({address!r})")
+            raise _stale_files_error(address, "a Delta", f"Delta({address!r})")
         if newest := _newest_iceberg_metadata(iceberg):
             metadata = f"{address}/metadata/{newest}"
             names = {file.name for file in inside if file.is_relative_to(root / "data")}
             if names and not names <= _current_iceberg_files(metadata):
-                raise _refusal(address, "an Iceberg", f"Iceberg({metadata!r})")
+                raise _stale_files_error(address, "an Iceberg", f"Iceberg({metadata!r})")
         if "hoodie.properties" in hudi and inside:
-            raise _refusal(address, "a Hudi", None)
+            raise _stale_files_error(address, "a Hudi", None)
 
 
-def _refusal(address: str, kind: str, reader: str | None) -> BadInput:
+def _stale_files_error(address: str, kind: str, reader: str | None) -> BadInput:
     return BadInput(
         f"{address} is {kind} table, whose files may still have overwritten or deleted rows",
         f"Read it in place with Source(at={reader}), or export it as Parquet."
@@ -56,7 +56,7 @@ def _refusal(address: str, kind: str, reader: str | None) -> BadInput:
     )
 
 
-def _names_in(storage: FileSystem, folder: PurePosixPath) -> list[str]:
+def _list_file_names(storage: FileSystem, folder: PurePosixPath) -> list[str]:
     """The names of the files in a folder; none if it does not exist or cannot be listed."""
     try:
         entries = storage.get_file_info(FileSelector(str(folder), allow_not_found=True))

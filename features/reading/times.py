@@ -15,12 +15,12 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.cells import replaced
+from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
 from tondo.features.reading.numbers import HINTS, strict_cast, tidy
-from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, respelled
-from tondo.features.reading.stamps import local_times_of_stamps
+from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, normalize_date
+from tondo.features.reading.stamps import parse_compact_times
 from tondo.features.reading.utc_offsets import check_utc_offsets
 from tondo.features.values.dtypes import SCALARS, as_dtype
 
@@ -46,16 +46,16 @@ _FORMS = {
     "day-first": rf"^(?P<day>\d{{1,2}})[-/.](?P<month>\d{{1,2}})[-/.](?P<year>\d{{4}}){_REST}",
     "month-first": rf"^(?P<month>\d{{1,2}})[-/.](?P<day>\d{{1,2}})[-/.](?P<year>\d{{4}}){_REST}",
 }
-_TURNED = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.](?P<year>\d{4}|\d{2})\b.*")
+_YEAR_LAST = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.](?P<year>\d{4}|\d{2})\b.*")
 _SERIAL_OF_1970, _FIRST_SERIAL, _LAST_SERIAL = 25_569, 61, 2_958_466
 """Day numbers of spreadsheets. Excel and others disagree about those before March 1900."""
-_FAR = pa.scalar(datetime(2038, 1, 1), LOCAL)  # noqa: DTZ001  a local time
+_FAR_FUTURE = pa.scalar(datetime(2038, 1, 1), LOCAL)  # noqa: DTZ001  a local time
 _FIRST, _LAST = -62_135_596_800_000_000, 253_402_300_799_999_999
 """The first and the last microsecond of the years 1 to 9999, since 1970."""
-_MOST_MICROS = (1 << 63) - 1
+_MAX_MICROS = (1 << 63) - 1
 _BASIC = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
 """A pattern and replacement that convert ISO 8601 basic format to extended format."""
-_WRITTEN_OUT = (
+_COMPACT_PATTERNS = (
     (r"^(\d{4})(\d\d)(\d\d)$", r"\1-\2-\3"),
     (r"^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)$", r"\1-\2-\3T\4:\5:\6"),
 )
@@ -64,45 +64,45 @@ _EARLIEST, _LATEST = 100_000_000, 4_200_000_000
 """The range, in Unix seconds, within which a timestamp's unit can be inferred."""
 
 
-def times_of_text(column: Column, texts: pa.Array) -> pa.Array:
+def times_from_text(column: Column, texts: pa.Array) -> pa.Array:
     """Parses ISO 8601, dates with the names of months or in the format's order, and numbers."""
     check_utc_offsets(column, texts)
     if (instants := strict_cast(texts, UTC)) is not None:
         return instants
     plain = tidy(texts)
     if pc.all(pc.match_substring_regex(plain, r"^-?\d{1,18}$")).as_py():
-        return times_of_numbers(column, pc.cast(plain, pa.int64()))
+        return times_from_numbers(column, pc.cast(plain, pa.int64()))
     numbers = pc.replace_substring(plain, ",", ".") if column.decimal == "," else plain
     if pc.all(pc.match_substring_regex(numbers, r"^-?\d{1,15}(?:\.\d+)?$")).as_py():
-        return times_of_numbers(column, pc.cast(numbers, pa.float64()))
-    return _of_parts(column, texts, pc.replace_substring_regex(plain, *_BASIC))
+        return times_from_numbers(column, pc.cast(numbers, pa.float64()))
+    return _parse_by_parts(column, texts, pc.replace_substring_regex(plain, *_BASIC))
 
 
-def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
+def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts Unix timestamps. The unit comes from the format or is inferred from magnitude."""
     present = numbers.drop_null().to_numpy(zero_copy_only=False)
     if column.format.dates == SERIAL and len(present) and np.median(present) < _LAST_SERIAL:
-        return _of_serials(column, numbers)
-    if not column.format.unit and (local := local_times_of_stamps(column, numbers)) is not None:
-        return times_of_local(column, local)
-    unit = column.format.unit or _unit_of(present)
-    if unit is None and (compact := _written_out(numbers)) is not None:
+        return _from_serials(column, numbers)
+    if not column.format.unit and (local := parse_compact_times(column, numbers)) is not None:
+        return times_from_local(column, local)
+    unit = column.format.unit or _infer_unit(present)
+    if unit is None and (compact := _parse_compact(numbers)) is not None:
         if column.format.zone is None:
             bad = pc.index(compact.is_valid(), True).as_py()
             raise column.unclear(bad, f"{numbers[bad].as_py()} has no time zone", _ZONE_HINT)
-        return times_of_local(column, compact)
+        return times_from_local(column, compact)
     if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_short(present):
-        return _of_digits(column, numbers, column.format.dates)
+        return _from_digits(column, numbers, column.format.dates)
     if unit is None:
-        first_unit = _unit_of(present[:1])
+        first_unit = _infer_unit(present[:1])
         other = next(
-            n for n in present if first_unit is None or _unit_of(np.array([n])) != first_unit
+            n for n in present if first_unit is None or _infer_unit(np.array([n])) != first_unit
         )
         bad = pc.index(numbers, pa.scalar(other, numbers.type)).as_py()
         number = numbers[bad].as_py()
         raise column.unclear(bad, f"{number} is not time, or its unit is unclear", _UNIT_HINT)
     factor = 10**6 // UNITS[unit]
-    limit = float(_MOST_MICROS // (factor or 1))
+    limit = float(_MAX_MICROS // (factor or 1))
     is_long = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
     if (bad := pc.index(is_long, True).as_py()) >= 0:
         hint = "Set a different unit with --times."
@@ -124,7 +124,7 @@ def _are_short(numbers: npt.NDArray[Any]) -> bool:
     return bool(((numbers >= 0) & (numbers < _EARLIEST) & (numbers % 1 == 0)).all())
 
 
-def _of_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
+def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
     """Converts dates without separators, such as 950324."""
     distinct = numbers.cast(pa.int64()).dictionary_encode()
     dates = [date_of_digits(number, order) for number in distinct.dictionary.to_pylist()]
@@ -136,10 +136,10 @@ def _of_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
     if order != MONTHS:
         what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
         column.remarks.add(f"column {column.name!r} has {what}", pc.less(numbers, 10**6).true_count)
-    return times_of_local(column, local)
+    return times_from_local(column, local)
 
 
-def _of_serials(column: Column, numbers: pa.Array) -> pa.Array:
+def _from_serials(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts a spreadsheet's day numbers to the nearest second, as their digits are limited."""
     fits = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
     if (bad := pc.index(fits, False).as_py()) >= 0:
@@ -147,21 +147,21 @@ def _of_serials(column: Column, numbers: pa.Array) -> pa.Array:
         raise column.bad_value(bad, numbers[bad].as_py(), why, "Leave it empty if it is not known.")
     days = pc.subtract(numbers.cast(pa.float64()), _SERIAL_OF_1970)
     seconds = pc.round(pc.multiply(days, 86_400)).cast(pa.int64())
-    return times_of_local(column, seconds.cast(pa.timestamp("s")))
+    return times_from_local(column, seconds.cast(pa.timestamp("s")))
 
 
-def within_calendar(column: Column, times: pa.Array) -> pa.Array:
+def clamp_to_calendar(column: Column, times: pa.Array) -> pa.Array:
     """Clamps times to the years 1 to 9999. Raises BadColumn if one is a day or more outside.
 
     The ends of this range are common sentinels for "forever" and "never". Converting them from
     local time can push them a few hours out of range.
     """
-    if not is_beyond(times):
+    if not is_outside_calendar(times):
         return times
     numbers, day = times.cast(pa.int64()), 86_400_000_000
     fits = pc.and_(pc.greater(numbers, _FIRST - day), pc.less(numbers, _LAST + day))
     if (bad := pc.index(fits, False).as_py()) >= 0:
-        raise column.refused_row(bad, "the time is not in the years 1 to 9999", _CALENDAR_HINT)
+        raise column.row_error(bad, "the time is not in the years 1 to 9999", _CALENDAR_HINT)
     moved = pc.or_(pc.less(numbers, _FIRST), pc.greater(numbers, _LAST))
     what = "times beyond the years 1 to 9999; the nearest valid time was used"
     column.remarks.add(f"column {column.name!r} has {what}", pc.sum(moved).as_py())
@@ -169,18 +169,18 @@ def within_calendar(column: Column, times: pa.Array) -> pa.Array:
     return pc.if_else(pc.greater(numbers, _LAST), _LAST, nearest).cast(UTC)
 
 
-def is_beyond(times: pa.Array) -> bool:
+def is_outside_calendar(times: pa.Array) -> bool:
     """Checks whether any time is outside the years 1 to 9999 that Python and Iceberg support."""
     ends = pc.min_max(times.cast(pa.int64())).as_py()
     return ends["min"] is not None and (ends["min"] < _FIRST or ends["max"] > _LAST)
 
 
-def times_of_dates(column: Column, dates: pa.Array) -> pa.Array:
+def times_from_dates(column: Column, dates: pa.Array) -> pa.Array:
     """Converts dates to midnight in the format's time zone."""
-    return times_of_local(column, dates.cast(pa.timestamp("s")), "days without a time zone")
+    return times_from_local(column, dates.cast(pa.timestamp("s")), "days without a time zone")
 
 
-def times_of_local(
+def times_from_local(
     column: Column, local: pa.Array, what: str = "times without a time zone"
 ) -> pa.Array:
     """Converts local times in the format's time zone. Raises Unclear if it is not set."""
@@ -200,14 +200,14 @@ def times_of_local(
     ):
         prefix = f"column {column.name!r} has local times that {why}"
         column.remarks.add(f"{prefix}; the {moment} time was used", rows)
-    is_far = pc.fill_null(pc.greater_equal(naive, _FAR), False)
+    is_far = pc.fill_null(pc.greater_equal(naive, _FAR_FUTURE), False)
     if pc.any(is_far).as_py():
-        far = _of_far_future(naive.filter(is_far), zone, is_far)
+        far = _localize_far_future(naive.filter(is_far), zone, is_far)
         return pc.if_else(is_far, far, times.cast(UTC))
     return times.cast(UTC)
 
 
-def _of_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
+def _localize_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
     """Converts local times after 2037, for which Arrow ignores daylight saving time."""
     times = naive.dictionary_encode()
     clock = ZoneInfo(zone)
@@ -218,18 +218,18 @@ def _of_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
     return pc.replace_with_mask(pa.nulls(len(mask), UTC), mask, moments)
 
 
-def _written_out(numbers: pa.Array) -> pa.Array | None:
+def _parse_compact(numbers: pa.Array) -> pa.Array | None:
     """Parses numbers such as 20250301 or 20250301101500. Returns None unless all match."""
     if (whole := strict_cast(numbers, pa.int64())) is None:
         return None
     texts = pc.cast(whole, pa.string())
-    for form, plain in _WRITTEN_OUT:
+    for form, plain in _COMPACT_PATTERNS:
         if pc.all(pc.match_substring_regex(texts, form)).as_py():
             return strict_cast(pc.replace_substring_regex(texts, form, plain), LOCAL)
     return None
 
 
-def _unit_of(numbers: npt.NDArray[Any]) -> str | None:
+def _infer_unit(numbers: npt.NDArray[Any]) -> str | None:
     """The unit in which all numbers are times between 1973 and 2103, if there is one."""
     if not len(numbers):
         return "s"
@@ -240,36 +240,36 @@ def _unit_of(numbers: npt.NDArray[Any]) -> str | None:
     return None
 
 
-def _of_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
+def _parse_by_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
     """Parses the normalized strings in ``plain``. The original ``texts`` are used in errors."""
     parts = _parts(plain, column.format.dates)
     if parts["year"].null_count > plain.null_count:
-        plain = _respelled(column, plain, parts["year"].is_null())
+        plain = _normalize_dates(column, plain, parts["year"].is_null())
         parts = _parts(plain, column.format.dates)
-    local, zones = _local(column, texts, plain, parts), parts["zone"]
-    zoned = _shifted(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
+    local, zones = _build_local_times(column, texts, plain, parts), parts["zone"]
+    zoned = _subtract_offsets(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
     bare = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
     if bare.null_count == len(bare):
         return zoned
     if column.format.zone is None:
         bad = pc.index(bare.is_valid(), True).as_py()
         raise column.unclear(bad, f"{texts[bad].as_py()!r} has no time zone", _ZONE_HINT)
-    return pc.coalesce(times_of_local(column, bare), zoned)
+    return pc.coalesce(times_from_local(column, bare), zoned)
 
 
-def _respelled(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array:
+def _normalize_dates(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array:
     """Normalizes the dates that failed to parse, such as 1 Jun 2026."""
     spellings: dict[str, str | None] = {}
     assumed = 0
     counts = texts.filter(is_unread).drop_null().value_counts()
     for text, count in zip(*(part.to_pylist() for part in counts.flatten()), strict=True):
-        spellings[text], is_short = respelled(text, column.format.dates)
+        spellings[text], is_short = normalize_date(text, column.format.dates)
         assumed += count * is_short
         if spellings[text] == text:
             break  # this value fails the column, so the rest don't matter
     what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
     column.remarks.add(f"column {column.name!r} has {what}", assumed)
-    return replaced(texts, spellings)
+    return replace_values(texts, spellings)
 
 
 def _parts(texts: pa.Array, dates: str | None) -> Parts:
@@ -282,7 +282,7 @@ def _parts(texts: pa.Array, dates: str | None) -> Parts:
     return {n: pc.coalesce(part, pc.struct_field(year_last, n)) for n, part in by_name.items()}
 
 
-def _local(column: Column, texts: pa.Array, plain: pa.Array, parts: Parts) -> pa.Array:
+def _build_local_times(column: Column, texts: pa.Array, plain: pa.Array, parts: Parts) -> pa.Array:
     """Builds local times from their parts."""
 
     def join_padded(separator: str, *texts: pa.Array) -> pa.Array:
@@ -299,7 +299,7 @@ def _local(column: Column, texts: pa.Array, plain: pa.Array, parts: Parts) -> pa
         except pa.ArrowInvalid:
             bad = column.first_bad(iso_strings, lambda some: pc.cast(some, LOCAL))
     text = texts[bad].as_py()
-    if column.format.dates is None and (match := _TURNED.fullmatch(plain[bad].as_py())):
+    if column.format.dates is None and (match := _YEAR_LAST.fullmatch(plain[bad].as_py())):
         if len(match["year"]) == 2:
             raise column.unclear(bad, f"{text!r} can be read in several ways", _SHORT_HINT)
         raise column.unclear(bad, f"{text!r} can be read in two ways", _ORDER_HINT)
@@ -318,7 +318,7 @@ def _hours(parts: Parts) -> pa.Array:
     return pc.if_else(pc.equal(half, ""), parts["hour"], pc.cast(hours_24, pa.string()))
 
 
-def _shifted(local: pa.Array, zones: pa.Array) -> pa.Array:
+def _subtract_offsets(local: pa.Array, zones: pa.Array) -> pa.Array:
     """Subtracts the UTC offset from local times; null without a time zone."""
     names = zones.dictionary_encode()
     offsets = pa.array([_offset(zone.as_py()) for zone in names.dictionary], pa.duration("us"))

@@ -15,20 +15,20 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.casts import kind_of
-from tondo.features.reading.extra_rows import TOTALS, ExtraRow, Mask, described
+from tondo.features.reading.extra_rows import TOTALS, ExtraRow, Mask, describe_extra_rows
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.subtotals import LABELS, subtotal_rows
 
 _NUMBERS = ("int", "float", "decimal")
-_MOST_CANDIDATES = 8
+_MAX_CANDIDATES = 8
 """If more rows than this tie for the most missing values, gaps are considered normal."""
-_FEWEST_TERMS = 3
+_MIN_TERMS = 3
 """The minimum number of terms in a total. Fewer could match by chance."""
 
 
 def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
     """Returns a warning if some rows in a batch look like totals."""
-    if piece.rows <= _FEWEST_TERMS or len(piece.columns) < 2:
+    if piece.rows <= _MIN_TERMS or len(piece.columns) < 2:
         return ()
     columns = [_array(values) for values in piece.columns.values()]
     numbers = [column for column in columns if kind_of(column.type) in _NUMBERS]
@@ -40,7 +40,7 @@ def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
     cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
     label = next((cell for cell in cells if cell in LABELS), "")
     extra = [ExtraRow(f"row {piece.first_row + row}", TOTALS, label, is_kept=True) for row in rows]
-    return tuple(described(file, extra))
+    return tuple(describe_extra_rows(file, extra))
 
 
 def _array(values: Any) -> pa.Array:
@@ -64,7 +64,7 @@ def _sum_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[
         return []
     counts = np.sum(gaps, axis=0)
     candidates = np.flatnonzero(counts == counts.max())
-    for row in candidates.tolist() if len(candidates) <= _MOST_CANDIDATES else ():
+    for row in candidates.tolist() if len(candidates) <= _MAX_CANDIDATES else ():
         is_summary = np.any([gap for gap in gaps if gap[row]], axis=0)
         if any(_is_sum(column, row, ~is_summary) for column in numbers):
             return [row, *(other for other in np.flatnonzero(is_summary).tolist() if other != row)]
@@ -94,7 +94,7 @@ def _gaps(column: pa.Array) -> Mask:
 def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
     numbers = _floats(column)
     terms = numbers[is_term & np.isfinite(numbers) & (numbers != 0)]
-    if len(terms) < _FEWEST_TERMS or not abs(numbers[row]) > np.abs(terms).max():
+    if len(terms) < _MIN_TERMS or not abs(numbers[row]) > np.abs(terms).max():
         return False
     with np.errstate(over="ignore", invalid="ignore"):
         return math.isclose(numbers[row], terms.sum(), rel_tol=1e-6)

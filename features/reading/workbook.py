@@ -17,11 +17,11 @@ from python_calamine import CalamineError, CalamineWorkbook
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.layout import LaidOut, layout_of
-from tondo.features.reading.names import plain
+from tondo.features.reading.layout import TextTableReader, detect_layout
+from tondo.features.reading.names import normalize_name
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.workbook_dates import swapped_date_remarks
-from tondo.features.reading.workbook_xml import Masks, lost_cells, masks_of, shown
+from tondo.features.reading.workbook_xml import Masks, apply_mask, lost_cells, read_masks
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
@@ -29,7 +29,7 @@ _SAMPLE_ROWS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class SheetRows(LaidOut):
+class SheetRows(TextTableReader):
     """A workbook sheet. ``masks`` holds the number formats of cells in string columns."""
 
     sheet: str = field(kw_only=True)
@@ -38,23 +38,27 @@ class SheetRows(LaidOut):
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> SheetRows:
         """Finds the sheet and its header. Raises BadInput if it is unclear which sheet to read."""
-        sheet, decimal = _sheet(file, format.sheet), format.decimal or "."
+        sheet, decimal = _select_sheet(file, format.sheet), format.decimal or "."
         text = io.StringIO(newline="")
-        for row in itertools.islice(_texts(file, sheet, decimal, {}), _SAMPLE_ROWS):
+        for row in itertools.islice(_read_rows(file, sheet, decimal, {}), _SAMPLE_ROWS):
             # One line for each row, so that the number of the header's line is that of its row.
             csv.writer(text).writerow(" ".join(cell.splitlines()) for cell in row)
-        layout = layout_of(text.getvalue(), columns, decimal)
-        types = {plain(name): dtype for name, dtype in columns.items()}
-        texts = {i for i, name in enumerate(layout.names) if types.get(plain(name), "str") == "str"}
+        layout = detect_layout(text.getvalue(), columns, decimal)
+        types = {normalize_name(name): dtype for name, dtype in columns.items()}
+        texts = {
+            i
+            for i, name in enumerate(layout.names)
+            if types.get(normalize_name(name), "str") == "str"
+        }
         masks = {
             row: {column: mask for column, mask in cells.items() if column in texts}
-            for row, cells in masks_of(file.path, sheet).items()
+            for row, cells in read_masks(file.path, sheet).items()
         }
         return cls(file, layout.names, layout.names, layout=layout, sheet=sheet, masks=masks)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """Reads all rows at once: a sheet has at most a million."""
-        all_rows = _texts(self.file, self.sheet, self.layout.decimal or ".", self.masks)
+        all_rows = _read_rows(self.file, self.sheet, self.layout.decimal or ".", self.masks)
         rows = list(itertools.islice(all_rows, self.layout.lines, None))
         indices = range(len(self.names))
         columns = [
@@ -86,7 +90,7 @@ class SheetRows(LaidOut):
 
     def _merged_cell_remarks(self, columns: Set[int]) -> Iterator[str]:
         """Yields a warning for each given column with a merged cell that spans several rows."""
-        with _opened(self.file) as book:
+        with _open_workbook(self.file) as book:
             ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
         merged = {
             column
@@ -100,9 +104,9 @@ class SheetRows(LaidOut):
             )
 
 
-def _sheet(file: DataFile, sheet_name: str | None) -> str:
+def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
     """The named sheet, or the only one with rows."""
-    with _opened(file) as book:
+    with _open_workbook(file) as book:
         names: list[str] = list(book.sheet_names)
         if sheet_name in names:
             return str(sheet_name)
@@ -119,20 +123,20 @@ def _sheet(file: DataFile, sheet_name: str | None) -> str:
     return non_empty[0]
 
 
-def _texts(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterator[list[str]]:
+def _read_rows(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterator[list[str]]:
     """The rows of a sheet as text, padded to the width of the sheet."""
-    with _opened(file) as book:
+    with _open_workbook(file) as book:
         rows = book.get_sheet_by_name(sheet).to_python(skip_empty_area=False)
         for number, row in enumerate(rows):
-            texts = [_text(value, decimal) for value in row]
+            texts = [_format_cell(value, decimal) for value in row]
             for column, mask in masks.get(number, {}).items():
                 if texts[column].isdigit():
-                    texts[column] = shown(texts[column], mask)
+                    texts[column] = apply_mask(texts[column], mask)
             yield texts
 
 
 @contextmanager
-def _opened(file: DataFile) -> Iterator[CalamineWorkbook]:
+def _open_workbook(file: DataFile) -> Iterator[CalamineWorkbook]:
     try:
         with CalamineWorkbook.from_path(str(file.path)) as book:
             yield book
@@ -140,7 +144,7 @@ def _opened(file: DataFile) -> Iterator[CalamineWorkbook]:
         raise BadInput(f"{file.name} is not a workbook: {error}", "Save it again.") from None
 
 
-def _text(value: Any, decimal: str) -> str:
+def _format_cell(value: Any, decimal: str) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float):

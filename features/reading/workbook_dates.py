@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 _DATE_CELL = r"^\d{4}-(?P<first>\d\d)-(?P<second>\d\d)(?:T|$)"
 _TEXT = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1,2}(?:[\s,T]|$)"
 _MONTHS = 12
-_MOSTLY = 0.9
+_MIN_FRACTION = 0.9
 """The fraction of cells that must fit the pattern, since some may be edited by hand."""
 
 
@@ -23,8 +23,8 @@ def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]
     unambiguous = sum(max(parts) > _MONTHS for parts in unconverted)
     ambiguous = [parts for parts in converted if max(parts) <= _MONTHS]
     if (
-        unambiguous >= _MOSTLY * len(unconverted)
-        and len(ambiguous) >= _MOSTLY * len(converted)
+        unambiguous >= _MIN_FRACTION * len(unconverted)
+        and len(ambiguous) >= _MIN_FRACTION * len(converted)
         and any(month != day for month, day in ambiguous)
     ):
         yield (

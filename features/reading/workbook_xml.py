@@ -13,7 +13,7 @@ from zipfile import BadZipFile, ZipFile
 _MAIN = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
 _LINK = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
 _XML_SUFFIXES = (".xlsx", ".xlsm")
-_DAMAGE = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
+_CORRUPTION_ERRORS = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
 """Errors from parts that Excel itself would repair, and that calamine may not need."""
 _FORMULA_OR_ERROR = re.compile(rb"""[<:]f[ >/]|t=["']e["']""")
 _TOKEN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
@@ -24,7 +24,7 @@ Mask = tuple[str, int]
 Masks = Mapping[int, Mapping[int, Mask]]
 
 
-def masks_of(path: Path, sheet: str) -> Masks:
+def read_masks(path: Path, sheet: str) -> Masks:
     """Finds cells formatted as codes (42 as 00042 or C-0042), by zero-based row and column.
 
     Calamine does not expose number formats. Only .xlsx and .xlsm files are checked.
@@ -34,15 +34,15 @@ def masks_of(path: Path, sheet: str) -> Masks:
         try:
             with ZipFile(path) as book:
                 masks = _masks_by_style(book)
-                for row, column, style in _styled(book, sheet) if masks else ():
+                for row, column, style in _styled_numbers(book, sheet) if masks else ():
                     if style in masks:
                         by_cell[row][column] = masks[style]
-        except _DAMAGE:
+        except _CORRUPTION_ERRORS:
             return {}
     return by_cell
 
 
-def shown(digits: str, mask: Mask) -> str:
+def apply_mask(digits: str, mask: Mask) -> str:
     """Formats an integer as Excel displays it."""
     template, width = mask
     digits = digits.zfill(width)
@@ -78,7 +78,7 @@ def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
     return {number: mask for number, mask in masks if mask}
 
 
-def _styled(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
+def _styled_numbers(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
     """The row, column and style of each number."""
     for cell in _cells(book, sheet):
         if cell.get("t", "n") == "n" and cell.get("s"):
@@ -86,7 +86,7 @@ def _styled(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
 
 
 def _cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
-    with book.open(_part(book, sheet)) as part:
+    with book.open(_sheet_path(book, sheet)) as part:
         for _, element in ElementTree.iterparse(part):
             if element.tag == f"{_MAIN}c":
                 yield element
@@ -104,7 +104,7 @@ def _position(cell: ElementTree.Element) -> tuple[int, int]:
     return int(name[len(letters) :]) - 1, column - 1
 
 
-def _part(book: ZipFile, sheet: str) -> str:
+def _sheet_path(book: ZipFile, sheet: str) -> str:
     """Returns the path of a sheet's XML file within the archive."""
     sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN}sheet")
     link = next((each.get(_LINK) for each in sheets if each.get("name") == sheet), None)
@@ -133,13 +133,13 @@ def lost_cells(path: Path, sheet: str) -> list[LostCell]:
     try:
         with ZipFile(path) as book:
             return _lost_cells(book, sheet) if _may_have_lost_cells(book, sheet) else []
-    except _DAMAGE:
+    except _CORRUPTION_ERRORS:
         return []
 
 
 def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
     """Scans for formulas or errors, so that most sheets don't need XML parsing."""
-    with book.open(_part(book, sheet)) as part:
+    with book.open(_sheet_path(book, sheet)) as part:
         tail = b""
         while block := part.read(1 << 20):
             if _FORMULA_OR_ERROR.search(tail + block):

@@ -16,8 +16,8 @@ from typing import BinaryIO
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.stream import segment
 from tondo.features.stream.log import NEVER
-from tondo.features.stream.rows import Packed
-from tondo.features.stream.segment import HEAD_BYTES, Place
+from tondo.features.stream.rows import PackedRow
+from tondo.features.stream.segment import HEAD_BYTES, SegmentPosition
 from tondo.features.system.files import storage, sync_folder, write_file
 
 
@@ -30,10 +30,10 @@ class Appender:
     def __init__(self, folder: Path, segment_bytes: int) -> None:
         self._folder = folder
         self._segment_bytes = segment_bytes
-        with storage(folder), _gate(folder):
-            self._lock = _locked(folder)
+        with storage(folder), _repair_lock(folder):
+            self._lock = _acquire_lock(folder)
             try:
-                self._path = _settled(folder)
+                self._path = _repair_last_segment(folder)
                 self._file = self._path.open("r+b", buffering=0)
                 self._end = segment.read_mark(self._file.fileno(), self._path)
             except BaseException:
@@ -41,7 +41,7 @@ class Appender:
                 raise
         self._dirty = False
 
-    def append(self, rows: Sequence[Packed], now: int) -> int:
+    def append(self, rows: Sequence[PackedRow], now: int) -> int:
         """Writes rows, makes them durable, and returns the offset after the last one.
 
         Raises Unavailable if the storage fails. The file is then unchanged.
@@ -67,7 +67,7 @@ class Appender:
         self._file.close()
         self._lock.close()
 
-    def _write(self, data: bytes, end: Place) -> None:
+    def _write(self, data: bytes, end: SegmentPosition) -> None:
         fd = self._file.fileno()
         _write_all(fd, data, self._end.position)
         os.fsync(fd)
@@ -90,28 +90,28 @@ class Appender:
         self._end = self._end._replace(position=HEAD_BYTES)
 
 
-def settle(folder: Path) -> None:
+def prepare_partition(folder: Path) -> None:
     """Creates a partition or repairs it after a crash, unless it has an active writer."""
-    with storage(folder), _gate(folder), suppress(Conflict), _locked(folder):
-        _settled(folder)
+    with storage(folder), _repair_lock(folder), suppress(Conflict), _acquire_lock(folder):
+        _repair_last_segment(folder)
 
 
 @contextmanager
-def alone(folder: Path) -> Iterator[list[Path]]:
+def lock_partition(folder: Path) -> Iterator[list[Path]]:
     """Locks a partition against appends, repairs it, and yields its segment paths.
 
     Raises Conflict if the partition has an active writer.
     """
     with storage(folder):
-        with _gate(folder):
-            lock = _locked(folder)
+        with _repair_lock(folder):
+            lock = _acquire_lock(folder)
         with lock:
-            _settled(folder)
+            _repair_last_segment(folder)
             yield segment.segment_paths(folder)
 
 
 @contextmanager
-def _gate(folder: Path) -> Iterator[None]:
+def _repair_lock(folder: Path) -> Iterator[None]:
     """Makes locking and repair atomic, so that a repair never causes a Conflict for a writer."""
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "gate").open("ab") as file:
@@ -119,7 +119,7 @@ def _gate(folder: Path) -> Iterator[None]:
         yield
 
 
-def _locked(folder: Path) -> BinaryIO:
+def _acquire_lock(folder: Path) -> BinaryIO:
     file = (folder / "appender").open("a+b", buffering=0)
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -136,17 +136,17 @@ def _locked(folder: Path) -> BinaryIO:
     return file
 
 
-def _settled(folder: Path) -> Path:
+def _repair_last_segment(folder: Path) -> Path:
     """Truncates the last segment after its last complete append, and returns its path."""
     paths = segment.segment_paths(folder)
     if not paths:
         return _new_segment(folder, 0, NEVER)
     with paths[-1].open("r+b", buffering=0) as file:
-        _mend(file.fileno(), paths[-1])
+        _repair(file.fileno(), paths[-1])
     return paths[-1]
 
 
-def _mend(fd: int, path: Path) -> None:
+def _repair(fd: int, path: Path) -> None:
     mark, size = segment.read_mark(fd, path), os.fstat(fd).st_size
     if size < mark.position:
         raise DamagedData(
@@ -161,7 +161,7 @@ def _mend(fd: int, path: Path) -> None:
     _write_all(fd, segment.encode_mark(end, segment.first_offset(path)), 0)
 
 
-def _end_of_whole_appends(fd: int, path: Path, mark: Place, size: int) -> Place:
+def _end_of_whole_appends(fd: int, path: Path, mark: SegmentPosition, size: int) -> SegmentPosition:
     end = mark
     # An incomplete append after the mark was cut off by a crash and never acknowledged.
     with suppress(DamagedData):
@@ -173,7 +173,7 @@ def _end_of_whole_appends(fd: int, path: Path, mark: Place, size: int) -> Place:
 
 def _new_segment(folder: Path, first: int, before: int) -> Path:
     path = segment.segment_path(folder, first)
-    mark = segment.encode_mark(Place(first, HEAD_BYTES, before), first)
+    mark = segment.encode_mark(SegmentPosition(first, HEAD_BYTES, before), first)
     write_file(path, mark.ljust(HEAD_BYTES, b"\0"))
     return path
 
@@ -190,7 +190,7 @@ def erase_events(folder: Path, offsets: Collection[int]) -> int:
 
     A crash can leave only some segments rewritten. Repeating the call finishes the job.
     """
-    with alone(folder) as segments:
+    with lock_partition(folder) as segments:
         for left_over in folder.glob("*.part"):
             left_over.unlink()
         erased = sum(_erase_from(path, offsets) for path in segments)
@@ -203,7 +203,7 @@ def _erase_from(path: Path, offsets: Collection[int]) -> int:
         first, end = segment.first_offset(path), segment.read_mark(file.fileno(), path)
         if not any(first <= offset < end.offset for offset in offsets):
             return 0
-        start = Place(first, HEAD_BYTES, NEVER)
+        start = SegmentPosition(first, HEAD_BYTES, NEVER)
         blanks = [
             segment.erased_record(record)
             for record in segment.records(file.fileno(), path, start, end.position)

@@ -16,7 +16,7 @@ import orjson
 
 from tondo.features.system.files import storage
 
-TRIES = 3
+MAX_CRASHES = 3
 """An event is skipped after crashing the process this many times in a row in isolation."""
 
 
@@ -37,16 +37,16 @@ class Attempt:
 
     @property
     def culprit(self) -> int | None:
-        """The event that has killed ``TRIES`` processes in a row, if there is one."""
-        return self.offset if self.is_open and self.tries >= TRIES else None
+        """The event that has killed ``MAX_CRASHES`` processes in a row, if there is one."""
+        return self.offset if self.is_open and self.tries >= MAX_CRASHES else None
 
     @property
-    def sentence(self) -> str:
+    def skip_reason(self) -> str:
         """The reason for skipping the event."""
         return f"the process died {self.tries} times in a row while processing this event"
 
 
-class Attempts:
+class AttemptFile:
     """A partition's attempt file, used only by that partition's processor."""
 
     def __init__(self, path: Path) -> None:
@@ -78,7 +78,7 @@ class Attempts:
         self._write(replace(current, until=until, view=view))
 
     @contextmanager
-    def alone(self, offset: int) -> Iterator[None]:
+    def isolate(self, offset: int) -> Iterator[None]:
         """Records that the ``with`` block processes only this event.
 
         The event is blamed if the process dies or runs out of memory, but not for other exceptions.
@@ -91,11 +91,11 @@ class Attempts:
         except MemoryError:
             raise
         except Exception:
-            self.acquit()
+            self.clear_suspect()
             raise
-        self.acquit()
+        self.clear_suspect()
 
-    def acquit(self) -> None:
+    def clear_suspect(self) -> None:
         """Records that the last event processed in isolation did not cause a crash."""
         self._write(replace(self._now, is_open=False))
 

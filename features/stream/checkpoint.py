@@ -35,7 +35,7 @@ DATA = "data.mdb"
 _LOCK, _COPY, _DAMAGED = "lock.mdb", "copy", "damaged"
 
 _Change = tuple[bytes, bytes | None]
-Unwanted = Callable[[str, bytes, bytes], bool]
+CellPredicate = Callable[[str, bytes, bytes], bool]
 """Whether to remove a cell, given its space, key and value."""
 
 
@@ -54,10 +54,10 @@ class Checkpoint:
                 raise lmdb.CorruptedError("an earlier read found damage")
             self._env = lmdb.open(str(path), map_size=_MAP_BYTES, max_dbs=3, max_spare_txns=4)
             self._env.reader_check()
-            self._own = self._env.open_db(b"own")
+            self._metadata = self._env.open_db(b"own")
             self._spaces = self._env.open_db(b"spaces")
             self._cells = self._env.open_db(b"cells")
-        self._seen = self.offset()
+        self._last_offset = self.offset()
 
     @property
     def folder(self) -> Path:
@@ -67,12 +67,12 @@ class Checkpoint:
     def offset(self) -> int:
         """Returns the offset of the saved state, or 0 if nothing was saved."""
         with self._transaction() as txn:
-            return _number(txn.get(_OFFSET, db=self._own))
+            return _decode_int(txn.get(_OFFSET, db=self._metadata))
 
     def meta(self, name: str) -> bytes | None:
         """Returns the metadata last saved under this name."""
         with self._transaction() as txn:
-            value: bytes | None = txn.get(_META + name.encode(), db=self._own)
+            value: bytes | None = txn.get(_META + name.encode(), db=self._metadata)
             return value
 
     def spaces(self) -> tuple[str, ...]:
@@ -93,7 +93,7 @@ class Checkpoint:
         with self._transaction() as txn:
             prefix = txn.get(space.encode(), db=self._spaces)
             if prefix is not None:
-                yield from self._stored(txn, prefix)
+                yield from self._iter_cells(txn, prefix)
 
     def save(
         self,
@@ -107,24 +107,24 @@ class Checkpoint:
         opened the checkpoint or last saved, because two processors must not mix their states.
         """
         with self._transaction(write=True) as txn:
-            self._check_alone(txn)
+            self._check_single_writer(txn)
             for space, cells in changes.items():
                 self._change(txn, self._prefix(txn, space), cells)
             for name, value in (meta or {}).items():
-                txn.put(_META + name.encode(), value, db=self._own)
-            txn.put(_OFFSET, _packed(offset), db=self._own)
-        self._seen = offset
+                txn.put(_META + name.encode(), value, db=self._metadata)
+            txn.put(_OFFSET, _encode_int(offset), db=self._metadata)
+        self._last_offset = offset
 
     def drop(self, space: str) -> None:
         """Removes a space with all its cells, if it exists. Raises Conflict as ``save`` does."""
         with self._transaction(write=True) as txn:
-            self._check_alone(txn)
+            self._check_single_writer(txn)
             prefix = txn.get(space.encode(), db=self._spaces)
             if prefix is not None:
                 txn.delete(space.encode(), db=self._spaces)
                 self._clear(txn, prefix)
 
-    def copy_to(self, path: Path, unwanted: Unwanted) -> int:
+    def copy_to(self, path: Path, unwanted: CellPredicate) -> int:
         """Writes a copy without the unwanted cells and returns the number omitted."""
         shutil.rmtree(path, ignore_errors=True)
         omitted = 0
@@ -133,7 +133,10 @@ class Checkpoint:
             Checkpoint(path) as copy,
             copy._transaction(write=True) as copy_txn,
         ):
-            for table, copy_table in ((self._own, copy._own), (self._spaces, copy._spaces)):
+            for table, copy_table in (
+                (self._metadata, copy._metadata),
+                (self._spaces, copy._spaces),
+            ):
                 for name, value in txn.cursor(db=table):
                     copy_txn.put(name, value, db=copy_table)
             spaces = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
@@ -168,11 +171,12 @@ class Checkpoint:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _check_alone(self, txn: Any) -> None:
-        offset = _number(txn.get(_OFFSET, db=self._own))
-        if offset != self._seen:
+    def _check_single_writer(self, txn: Any) -> None:
+        offset = _decode_int(txn.get(_OFFSET, db=self._metadata))
+        if offset != self._last_offset:
             raise Conflict(
-                f"another process moved the checkpoint {self._path} from {self._seen} to {offset}",
+                f"another process moved the checkpoint {self._path} from "
+                f"{self._last_offset} to {offset}",
                 "Stop this process. Only the newest process may work on the partition.",
             )
 
@@ -182,9 +186,9 @@ class Checkpoint:
         existing: bytes | None = txn.get(name, db=self._spaces)
         if existing is not None:
             return existing
-        number = _number(txn.get(_NEXT_SPACE, db=self._own))
+        number = _decode_int(txn.get(_NEXT_SPACE, db=self._metadata))
         prefix = number.to_bytes(4, "big")
-        txn.put(_NEXT_SPACE, _packed(number + 1), db=self._own)
+        txn.put(_NEXT_SPACE, _encode_int(number + 1), db=self._metadata)
         txn.put(name, prefix, db=self._spaces)
         return prefix
 
@@ -201,7 +205,7 @@ class Checkpoint:
         raw = txn.get(prefix + stored, db=self._cells)
         return None if raw is None else _cell(stored, raw)[1]
 
-    def _stored(self, txn: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _iter_cells(self, txn: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         with txn.cursor(db=self._cells) as cursor:
             more = cursor.set_range(prefix)
             while more and cursor.key().startswith(prefix):
@@ -234,9 +238,9 @@ class Checkpoint:
                 "Remove the checkpoint to recompute the state from the event log.",
             ) from error
         except (lmdb.Error, OSError) as error:
-            raise self._failed(error) from error
+            raise self._translate_error(error) from error
 
-    def _failed(self, error: Exception) -> Conflict | Unavailable:
+    def _translate_error(self, error: Exception) -> Conflict | Unavailable:
         if "already open in this process" in str(error):
             return Conflict(
                 f"the checkpoint {self._path} is already open in this process",
@@ -257,11 +261,11 @@ def replace_checkpoint(path: Path, file: Path) -> None:
     shutil.rmtree(copy, ignore_errors=True)
     copy.mkdir(parents=True)
     shutil.copyfile(file, copy / DATA)
-    _move_in(path)
+    _install_copy(path)
     (path / _DAMAGED).unlink(missing_ok=True)
 
 
-def erase_cells(path: Path, unwanted: Unwanted, traces: Sequence[bytes] = ()) -> int:
+def erase_cells(path: Path, unwanted: CellPredicate, traces: Sequence[bytes] = ()) -> int:
     """Removes cells from a checkpoint that no process has open; returns how many there were.
 
     The file is rewritten if it has such cells, or if the bytes of one of ``traces`` are anywhere in
@@ -272,13 +276,13 @@ def erase_cells(path: Path, unwanted: Unwanted, traces: Sequence[bytes] = ()) ->
         return 0
     with Checkpoint(path) as old:
         cells = old.copy_to(path / _COPY, unwanted)
-    if cells or _has(path / DATA, traces):
-        _move_in(path)
+    if cells or _contains_any(path / DATA, traces):
+        _install_copy(path)
     shutil.rmtree(path / _COPY, ignore_errors=True)
     return cells
 
 
-def _move_in(path: Path) -> None:
+def _install_copy(path: Path) -> None:
     """Replaces the checkpoint by its copy, which gets a new lock file."""
     with (path / _COPY / DATA).open("rb") as file:
         os.fsync(file.fileno())
@@ -288,7 +292,7 @@ def _move_in(path: Path) -> None:
     sync_folder(path)
 
 
-def _has(path: Path, traces: Sequence[bytes]) -> bool:
+def _contains_any(path: Path, traces: Sequence[bytes]) -> bool:
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
         return any(data.find(trace) >= 0 for trace in traces)
 
@@ -310,9 +314,9 @@ def _cell(stored_key: bytes, stored_value: bytes) -> tuple[bytes, bytes]:
     return stored_value[4:end], stored_value[end:]
 
 
-def _packed(number: int) -> bytes:
+def _encode_int(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 
-def _number(stored: bytes | None) -> int:
+def _decode_int(stored: bytes | None) -> int:
     return int.from_bytes(stored or b"", "big")

@@ -12,12 +12,12 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import DefinitionError
 from tondo.features.stream.attempts import Attempt
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.generation import Progress
-from tondo.features.stream.landing import Landed
+from tondo.features.stream.generation import GenerationProgress
+from tondo.features.stream.landing import LandingProgress
 from tondo.features.stream.screen import OUTCOMES, Block
 from tondo.features.values.dtypes import DType
 
-QUARANTINE, LEFT_OUT = "quarantine", "left out"
+QUARANTINE, SKIPPED_SPACE = "quarantine", "left out"
 _COUNTS, _GENERATIONS, _LANDED = "counts", "generations", "landed"
 _COLUMNS, _FORMAT = "columns", "format"
 _BYTES = 8
@@ -45,7 +45,7 @@ class Tally:
         return sum(self.outcomes.values())
 
 
-def saved_tally(checkpoint: Checkpoint, first: int) -> Tally:
+def load_tally(checkpoint: Checkpoint, first: int) -> Tally:
     """Loads the tally from the checkpoint, or starts a new tally at the offset ``first``."""
     raw = checkpoint.meta(_COUNTS)
     if raw is None:
@@ -57,7 +57,7 @@ def saved_tally(checkpoint: Checkpoint, first: int) -> Tally:
     )
 
 
-def saved_progress(checkpoint: Checkpoint) -> list[Progress]:
+def load_progress(checkpoint: Checkpoint) -> list[GenerationProgress]:
     """Loads each generation's progress from the checkpoint.
 
     Returns an empty list if the state format has changed, so that they are rebuilt from the log.
@@ -65,7 +65,7 @@ def saved_progress(checkpoint: Checkpoint) -> list[Progress]:
     raw, state_format = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
     if raw is None or state_format not in (None, str(FORMAT).encode()):
         return []
-    return [Progress.of(data) for data in orjson.loads(raw)]
+    return [GenerationProgress.of(data) for data in orjson.loads(raw)]
 
 
 def check_columns(checkpoint: Checkpoint, source: Source) -> None:
@@ -95,15 +95,15 @@ def columns_meta(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
     return {_COLUMNS: orjson.dumps(columns), _FORMAT: str(FORMAT).encode()}
 
 
-def saved_landed(checkpoint: Checkpoint, first: int) -> Landed:
+def load_landing_progress(checkpoint: Checkpoint, first: int) -> LandingProgress:
     """Loads the landing progress. A new checkpoint starts at the offset ``first``."""
     raw = checkpoint.meta(_LANDED)
     if raw is not None:
-        return Landed(**orjson.loads(raw))
-    return Landed(first, first) if checkpoint.meta(_COUNTS) is None else Landed()
+        return LandingProgress(**orjson.loads(raw))
+    return LandingProgress(first, first) if checkpoint.meta(_COUNTS) is None else LandingProgress()
 
 
-def saved_quarantine(checkpoint: Checkpoint) -> dict[int, str]:
+def load_quarantine(checkpoint: Checkpoint) -> dict[int, str]:
     """Loads the reason for each quarantined event, by offset."""
     reasons = checkpoint.scan(QUARANTINE)
     return {int.from_bytes(offset, "big"): reason.decode() for offset, reason in reasons}
@@ -114,20 +114,20 @@ def quarantine_changes(reasons: Mapping[int, str]) -> list[tuple[bytes, bytes]]:
     return [(offset.to_bytes(_BYTES, "big"), text.encode()) for offset, text in reasons.items()]
 
 
-def saved_left_out(checkpoint: Checkpoint, view: str) -> frozenset[int]:
+def load_skipped_offsets(checkpoint: Checkpoint, view: str) -> frozenset[int]:
     """Loads the offsets of events that a view's heads skip because they crash the process."""
-    keys = (key.rpartition(b"/") for key, _ in checkpoint.scan(LEFT_OUT))
+    keys = (key.rpartition(b"/") for key, _ in checkpoint.scan(SKIPPED_SPACE))
     return frozenset(int(offset) for name, _, offset in keys if name == view.encode())
 
 
-def sentenced(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
+def culprit_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
     """Returns the changes that quarantine a crashing event, or skip it for a single view."""
     if attempt.view:
-        return {LEFT_OUT: [(f"{attempt.view}/{attempt.offset}".encode(), b"")]}
-    return {QUARANTINE: quarantine_changes({attempt.offset: attempt.sentence})}
+        return {SKIPPED_SPACE: [(f"{attempt.view}/{attempt.offset}".encode(), b"")]}
+    return {QUARANTINE: quarantine_changes({attempt.offset: attempt.skip_reason})}
 
 
-def flush_meta(tally: Tally, progress: Iterable[Progress]) -> dict[str, bytes]:
+def flush_meta(tally: Tally, progress: Iterable[GenerationProgress]) -> dict[str, bytes]:
     """The metadata that a flush saves."""
     counts = {"outcomes": tally.outcomes, "newest": tally.newest}
     if tally.rejected_after_copy:
@@ -136,6 +136,6 @@ def flush_meta(tally: Tally, progress: Iterable[Progress]) -> dict[str, bytes]:
     return {_COUNTS: orjson.dumps(counts), _GENERATIONS: orjson.dumps(generations)}
 
 
-def landed_meta(landed: Landed) -> dict[str, bytes]:
+def landed_meta(landed: LandingProgress) -> dict[str, bytes]:
     """The metadata that a landing saves."""
     return {_LANDED: orjson.dumps(asdict(landed))}

@@ -18,8 +18,8 @@ from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.ingest import conflict_reason
 from tondo.features.offline.known_rows import Words, row_digests
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake, source_table
-from tondo.features.stream.log import EventLog, first_kept
-from tondo.features.stream.screen import ACCEPTED, Block, Screen
+from tondo.features.stream.log import EventLog, first_retained_offset
+from tondo.features.stream.screen import ACCEPTED, Block, EventClassifier
 
 _READ_EVENTS = 1_000
 """The maximum number of events in one log read."""
@@ -31,7 +31,7 @@ class ConflictFinder:
     """Compares a partition's duplicate events with their originals."""
 
     def __init__(
-        self, source: Source, partition: int, log: EventLog, lake: Lake, screen: Screen
+        self, source: Source, partition: int, log: EventLog, lake: Lake, screen: EventClassifier
     ) -> None:
         self._source, self._partition = source, partition
         self._log, self._lake, self._screen = log, lake, screen
@@ -71,7 +71,7 @@ class ConflictFinder:
                 missing = np.setdiff1d(missing, events.column(OFFSET).to_numpy()).tolist()
 
     def _from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
-        first = first_kept(self._log, self._partition)
+        first = first_retained_offset(self._log, self._partition)
         for batch in _batches([offset for offset in offsets if offset >= first]):
             try:
                 events = self._log.read(self._partition, batch[0], batch[-1] - batch[0] + 1)

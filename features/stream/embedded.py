@@ -13,19 +13,19 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features.errors import DamagedData
-from tondo.features.stream.appender import Appender, erase_events, settle
+from tondo.features.stream.appender import Appender, erase_events, prepare_partition
 from tondo.features.stream.log import (
     Event,
     EventLog,
-    check_count,
     check_partition,
-    other_count,
-    removed,
+    check_partition_count,
+    expired_offset_error,
+    partition_count_error,
 )
-from tondo.features.stream.rows import Packed, pack_rows
-from tondo.features.stream.segment import Place, Segment, segment_path, segment_paths
+from tondo.features.stream.rows import PackedRow, pack_rows
+from tondo.features.stream.segment import Segment, SegmentPosition, segment_path, segment_paths
 from tondo.features.system.clock import Clock
-from tondo.features.system.files import fixed
+from tondo.features.system.files import read_or_create
 
 SEGMENT_BYTES = 64 << 20
 
@@ -42,10 +42,10 @@ class EmbeddedLog(EventLog):
     def __init__(
         self, root: Path, partitions: int, clock: Clock, *, segment_bytes: int = SEGMENT_BYTES
     ) -> None:
-        check_count(partitions)
-        count = fixed(root / "partitions", str(partitions))
+        check_partition_count(partitions)
+        count = read_or_create(root / "partitions", str(partitions))
         if count != str(partitions):
-            raise other_count(f"at {root}", count, partitions)
+            raise partition_count_error(f"at {root}", count, partitions)
         self._root = root
         self._partitions = [
             _Partition(root / str(number), segment_bytes) for number in range(partitions)
@@ -108,7 +108,7 @@ class _Partition:
         self._appender: Appender | None = None
         self._appending = threading.RLock()
 
-    def append(self, rows: Sequence[Packed], clock: Clock) -> int:
+    def append(self, rows: Sequence[PackedRow], clock: Clock) -> int:
         with self._appending:
             if self._appender is None:
                 self._appender = Appender(self._folder, self._segment_bytes)
@@ -121,26 +121,26 @@ class _Partition:
 
     def read(self, offset: int, limit: int) -> list[Event]:
         with self._reading:
-            segments = self._known()
+            segments = self._load_segments()
             index = bisect_right(segments, offset, key=lambda segment: segment.first) - 1
             if index < 0:
-                raise removed(offset, segments[0].first)
+                raise expired_offset_error(offset, segments[0].first)
             events: list[Event] = []
             while len(events) < limit:
                 more, end = segments[index].read(offset + len(events), limit - len(events))
                 events += more
-                if len(events) >= limit or not self._goes_on(index, end):
+                if len(events) >= limit or not self._open_next(index, end):
                     break
                 index += 1
             return events
 
     def end(self) -> int:
         with self._reading:
-            return self._last_place().offset
+            return self._end_position().offset
 
     def offset_at(self, appended_at: int) -> int:
         with self._reading:
-            end = self._last_place()
+            end = self._end_position()
             segments = [segment for segment in self._segments if segment.path.exists()]
             index = bisect_left(segments, appended_at, key=lambda segment: segment.end().before)
             return segments[index].offset_at(appended_at) if index < len(segments) else end.offset
@@ -151,21 +151,21 @@ class _Partition:
                 self._appender.close()
             self._appender = None
 
-    def _known(self) -> list[Segment]:
+    def _load_segments(self) -> list[Segment]:
         if not self._segments:
-            settle(self._folder)
+            prepare_partition(self._folder)
             self._segments = [Segment(path) for path in segment_paths(self._folder)]
         return self._segments
 
-    def _last_place(self) -> Place:
-        index = len(self._known()) - 1
+    def _end_position(self) -> SegmentPosition:
+        index = len(self._load_segments()) - 1
         end = self._segments[index].end()
-        while self._goes_on(index, end):
+        while self._open_next(index, end):
             index += 1
             end = self._segments[index].end()
         return end
 
-    def _goes_on(self, index: int, end: Place) -> bool:
+    def _open_next(self, index: int, end: SegmentPosition) -> bool:
         """Returns whether a segment has a successor, and opens the successor if so."""
         current = self._segments[index]
         if index + 1 == len(self._segments):

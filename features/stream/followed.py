@@ -7,17 +7,17 @@ from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 
-from tondo.features.algebra.view import Row, ViewAlgebra, event_ids, micros
+from tondo.features.algebra.view import EventRow, ViewAlgebra, event_ids, micros
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.lake import Lake
 from tondo.features.online.store import Cell, Version
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.generation import Reading
+from tondo.features.stream.generation import JoinPosition
 from tondo.features.stream.ids import SeenIds, TailIds, id_digests
 from tondo.features.stream.landing import BLOCK
-from tondo.features.stream.log import EventLog, first_kept
+from tondo.features.stream.log import EventLog, first_retained_offset
 from tondo.features.stream.replay import removed_blocks
-from tondo.features.stream.screen import Block, Screen
+from tondo.features.stream.screen import Block, EventClassifier
 
 _log = logging.getLogger("tondo.stream")
 
@@ -26,7 +26,7 @@ class Missed(Unavailable):
     """An event became visible in the log too late to be included in a join."""
 
 
-class Followed:
+class SourceFollower:
     """Reads the events of a view's source that are not in the view's tail.
 
     ``tail`` is the tail's version. ``space`` is the checkpoint space for the ids of the events
@@ -37,7 +37,7 @@ class Followed:
         self,
         algebra: ViewAlgebra,
         tail: Version,
-        reading: Reading,
+        reading: JoinPosition,
         *,
         log: EventLog,
         lake: Lake,
@@ -47,9 +47,9 @@ class Followed:
     ) -> None:
         self._algebra, self._tail, self._log, self._lake = algebra, tail, log, lake
         source = algebra.source
-        self._known = TailIds(lake, source, checkpoint.folder)(tail)
+        self._tail_ids = TailIds(lake, source, checkpoint.folder)(tail)
         self._screens = [
-            Screen(source, partition, tolerance=tolerance, quarantined={})
+            EventClassifier(source, partition, tolerance=tolerance, quarantined={})
             for partition in range(source.partitions)
         ]
         self._ids = [
@@ -57,9 +57,9 @@ class Followed:
             for partition in range(source.partitions if source.id_columns else 0)
         ]
         self.reading = reading
-        self._removed = sorted(self._removed_rows(), key=_available, reverse=True)
+        self._removed = sorted(self._removed_rows(), key=_available_at, reverse=True)
 
-    def rows_before(self, time: int) -> list[Row]:
+    def rows_before(self, time: int) -> list[EventRow]:
         """Returns the unread rows appended before ``time`` (UTC µs).
 
         Raises Missed if one of them should have been returned by an earlier call.
@@ -68,15 +68,15 @@ class Followed:
         if time <= through:
             return []
         rows = []
-        while self._removed and _available(self._removed[-1]) < time:
+        while self._removed and _available_at(self._removed[-1]) < time:
             rows.append(self._removed.pop())
         for partition, offset in enumerate(offsets):
             end = self._log.offset_at(partition, time)
             for block in self._blocks(partition, offset, end, through):
-                rows += self._accepted(block, partition)
+                rows += self._accepted_rows(block, partition)
             offsets[partition] = max(offset, end)
-        self.reading = Reading(time, self.reading.snapshot, tuple(offsets))
-        return sorted(rows, key=_available)
+        self.reading = JoinPosition(time, self.reading.snapshot, tuple(offsets))
+        return sorted(rows, key=_available_at)
 
     def changes(self) -> dict[str, Sequence[Cell]]:
         """Returns the new ids, by checkpoint space."""
@@ -87,13 +87,13 @@ class Followed:
         for ids in self._ids:
             ids.saved()
 
-    def _removed_rows(self) -> Iterator[Row]:
+    def _removed_rows(self) -> Iterator[EventRow]:
         """Yields unread rows from the lake that have expired from the log."""
         source, since = self._algebra.source, self.reading.through
         for partition in range(source.partitions):
-            first = first_kept(self._log, partition)
+            first = first_retained_offset(self._log, partition)
             for block in removed_blocks(self._lake, source, partition, since, first, BLOCK):
-                yield from self._accepted(block, partition)
+                yield from self._accepted_rows(block, partition)
 
     def _blocks(self, partition: int, offset: int, end: int, through: int) -> Iterator[Block]:
         name = self._algebra.source.name
@@ -107,7 +107,7 @@ class Followed:
             yield self._screens[partition](events)
             offset = events[-1].offset + 1
 
-    def _accepted(self, block: Block, partition: int) -> list[Row]:
+    def _accepted_rows(self, block: Block, partition: int) -> list[EventRow]:
         """Returns a block's accepted rows, skipping any that cannot be computed."""
         source = self._algebra.source
         if self._ids:
@@ -115,15 +115,15 @@ class Followed:
             block = self._ids[partition].judge(block, ids)
         events = block.accepted
         mask = micros(events.column(source.available_at)) >= self._tail.cut
-        if self._known and block.accepted_ids is not None:
-            mask &= ~self._known.has(block.accepted_ids)
+        if self._tail_ids and block.accepted_ids is not None:
+            mask &= ~self._tail_ids.has(block.accepted_ids)
         events = events.filter(pa.array(mask))
         try:
             return list(self._algebra.rows(events))
         except Exception:
-            return [row for n in range(len(events)) for row in self._one(events.slice(n, 1))]
+            return [row for n in range(len(events)) for row in self._event_rows(events.slice(n, 1))]
 
-    def _one(self, event: pa.Table) -> list[Row]:
+    def _event_rows(self, event: pa.Table) -> list[EventRow]:
         try:
             return list(self._algebra.rows(event))
         except Exception as error:
@@ -133,5 +133,5 @@ class Followed:
             return []
 
 
-def _available(row: Row) -> int:
+def _available_at(row: EventRow) -> int:
     return row.order[1]

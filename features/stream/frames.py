@@ -15,7 +15,7 @@ from zlib import crc32
 
 from tondo.features.errors import DamagedData
 from tondo.features.stream.log import NO_ROW, Event
-from tondo.features.stream.rows import Packed, unpack_row
+from tondo.features.stream.rows import PackedRow, unpack_row
 
 _CHECKSUM = struct.Struct("<I")
 _BODY = struct.Struct("<qqB")
@@ -33,16 +33,16 @@ class Frame(NamedTuple):
     erased: bool = False
 
 
-def new_append() -> bytes:
+def new_append_id() -> bytes:
     """Generates a unique id for an append."""
     return uuid4().bytes
 
 
-def framed(
-    rows: Sequence[Packed], offset: int, appended_at: int, append: bytes
+def encode_frames(
+    rows: Sequence[PackedRow], offset: int, appended_at: int, append: bytes
 ) -> list[tuple[bytes, bytes]]:
     """Encodes the rows of one append as (frame, row) pairs, starting at ``offset``."""
-    return framed_again(
+    return reencode_frames(
         [
             (Frame(offset + number, appended_at, escaped, False), payload)
             for number, (payload, escaped) in enumerate(rows)
@@ -51,7 +51,9 @@ def framed(
     )
 
 
-def framed_again(events: Sequence[tuple[Frame, bytes]], append: bytes) -> list[tuple[bytes, bytes]]:
+def reencode_frames(
+    events: Sequence[tuple[Frame, bytes]], append: bytes
+) -> list[tuple[bytes, bytes]]:
     """Re-encodes existing events as the (frame, row) pairs of a new append."""
     final = len(events) - 1
     frames = []
@@ -64,7 +66,7 @@ def framed_again(events: Sequence[tuple[Frame, bytes]], append: bytes) -> list[t
     return frames
 
 
-def erased(frame: Frame) -> tuple[Frame, bytes]:
+def erased_frame(frame: Frame) -> tuple[Frame, bytes]:
     """The frame and the row that replace an event when it is erased."""
     return frame._replace(escaped=False, erased=True), b""
 
@@ -72,22 +74,22 @@ def erased(frame: Frame) -> tuple[Frame, bytes]:
 def read_frame(frame: bytes, payload: bytes, where: str) -> Frame:
     """Decodes a frame. Raises DamagedData, naming ``where``, if the frame or row is corrupted."""
     if len(frame) < _CHECKSUM.size + _BODY.size:
-        raise _damaged(where)
+        raise _corruption_error(where)
     offset, appended_at, flags = _BODY.unpack_from(frame, _CHECKSUM.size)
     body = frame[_CHECKSUM.size :]
     size = _BODY.size + (_APPEND_BYTES if flags & _FIRST else 0)
     if len(body) != size or _CHECKSUM.unpack_from(frame)[0] != crc32(payload, crc32(body)):
-        raise _damaged(where)
+        raise _corruption_error(where)
     return Frame(offset, appended_at, *(flags & flag != 0 for flag in (_ESCAPED, _LAST, _ERASED)))
 
 
-def event_of(frame: Frame, payload: bytes) -> Event:
+def decode_event(frame: Frame, payload: bytes) -> Event:
     """Builds an event from a frame and its row."""
     row = NO_ROW if frame.erased else unpack_row(payload, frame.escaped)
     return Event(frame.offset, frame.appended_at, row)
 
 
-def _damaged(where: str) -> DamagedData:
+def _corruption_error(where: str) -> DamagedData:
     return DamagedData(
         f"{where} is corrupted",
         "Restore it from a backup, and let only Tondo write there. No event was skipped.",

@@ -10,20 +10,20 @@ from typing import Any, Protocol, TypeAlias
 import pyarrow as pa
 
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.view import Row, ViewAlgebra, micros
-from tondo.features.batch.shares import Shares
+from tondo.features.algebra.view import EventRow, ViewAlgebra, micros
+from tondo.features.batch.shares import TileUpdates
 from tondo.features.online.store import Cell, Head, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.ids import DigestSet
 from tondo.features.stream.screen import Block
-from tondo.features.stream.states import Changes, States
+from tondo.features.stream.states import Changes, StateCache
 
-SERVED = 2
+SERVED_VERSIONS = 2
 """The number of published versions that are served: the current and the previous one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class JoinPosition:
     """The read position in a joined view's logs, and the lake snapshot that precedes them.
 
     Events appended before ``through`` (UTC µs) have been read. ``offsets`` has each partition's
@@ -35,12 +35,12 @@ class Reading:
     offsets: Sequence[int]
 
 
-Read: TypeAlias = Mapping[str, Reading]
+JoinPositions: TypeAlias = Mapping[str, JoinPosition]
 """Read positions, by the joined view's role."""
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class GenerationProgress:
     """A generation's metadata, saved alongside its states. Times are UTC µs.
 
     ``newest`` is the latest available_at in the generation, which includes every event available
@@ -52,7 +52,7 @@ class Progress:
     newest: int | None
     through: int
     published: bool = False
-    joined: Read = field(default_factory=dict)
+    joined: JoinPositions = field(default_factory=dict)
 
     def to_data(self) -> dict[str, Any]:
         """The progress as JSON data."""
@@ -60,9 +60,9 @@ class Progress:
         return data if self.joined else {n: part for n, part in data.items() if n != "joined"}
 
     @classmethod
-    def of(cls, data: dict[str, Any]) -> Progress:
+    def of(cls, data: dict[str, Any]) -> GenerationProgress:
         """Parses the output of ``to_data``."""
-        joined = {role: Reading(**read) for role, read in data.get("joined", {}).items()}
+        joined = {role: JoinPosition(**read) for role, read in data.get("joined", {}).items()}
         return cls(**{**data, "version": Version(**data["version"]), "joined": joined})
 
 
@@ -73,7 +73,7 @@ class Joining(Protocol):
         """Adds the joined columns to events, which must arrive in log order."""
         ...
 
-    def read(self) -> Read:
+    def read(self) -> JoinPositions:
         """Returns the read positions in the joined logs."""
         ...
 
@@ -98,7 +98,7 @@ class Generation:
 
     def __init__(
         self,
-        progress: Progress,
+        progress: GenerationProgress,
         algebra: ViewAlgebra,
         checkpoint: Checkpoint,
         excluded: DigestSet | None = None,
@@ -108,7 +108,7 @@ class Generation:
         self.algebra = algebra
         self.excluded = excluded
         self._joining = joining
-        self._states = States(algebra.slots, checkpoint, space_of(progress.version))
+        self._states = StateCache(algebra.slots, checkpoint, space_of(progress.version))
 
     @property
     def version(self) -> Version:
@@ -116,7 +116,7 @@ class Generation:
         return self._progress.version
 
     @property
-    def progress(self) -> Progress:
+    def progress(self) -> GenerationProgress:
         """The generation's metadata, for the checkpoint."""
         if self._joining is None:
             return self._progress
@@ -136,16 +136,16 @@ class Generation:
         events = accepted if mask.all() else accepted.filter(pa.array(mask))
         return events if self._joining is None else self._joining(events)
 
-    def add(self, partials: Shares, events: pa.Table) -> None:
+    def add(self, partials: TileUpdates, events: pa.Table) -> None:
         """Adds the view's partial aggregates of these events to the states.
 
         If it raises, the generation must be discarded.
         """
         partials.add_to(self._states.of(partials.touched))
         self._states.touched |= partials.touched
-        self._see(events)
+        self._update_newest(events)
 
-    def tried(self, rows: Sequence[Row]) -> dict[bytes, EntityState]:
+    def try_rows(self, rows: Sequence[EventRow]) -> dict[bytes, EntityState]:
         """Adds rows to copies of the states and returns the copies. Raises as ``add`` would."""
         current = self._states.of({row.key for row in rows})
         states: dict[bytes, EntityState] = {}
@@ -162,14 +162,14 @@ class Generation:
         """Stores the states from a successful trial run of these events."""
         self._states.of(()).update(states)
         self._states.touched |= states.keys()
-        self._see(events)
+        self._update_newest(events)
 
-    def see_through(self, through: int) -> None:
+    def advance_watermark(self, through: int) -> None:
         """Records that everything available before this time is in the head."""
         through = max(self._progress.through, through)
         self._progress = dataclasses.replace(self._progress, through=through)
 
-    def see_published(self) -> None:
+    def mark_published(self) -> None:
         """Records that the store has published the version."""
         if not self._progress.published:
             self._progress = dataclasses.replace(self._progress, published=True)
@@ -190,7 +190,7 @@ class Generation:
         if self._joining is not None:
             self._joining.saved()
 
-    def _see(self, events: pa.Table) -> None:
+    def _update_newest(self, events: pa.Table) -> None:
         if events.num_rows:
             newest = int(micros(events.column(self.algebra.source.available_at)).max())
             previous = self._progress.newest
@@ -203,7 +203,7 @@ def space_of(version: Version) -> str:
     return f"{version.view}/{version.number}.{version.cut}.{version.snapshot}"
 
 
-def is_retired(progress: Progress, published: Sequence[Version]) -> bool:
+def is_retired(progress: GenerationProgress, published: Sequence[Version]) -> bool:
     """Returns whether the generation's version will never be served again.
 
     ``published`` are the store's versions, the current one first. A version that was never
@@ -211,13 +211,13 @@ def is_retired(progress: Progress, published: Sequence[Version]) -> bool:
     """
     version = progress.version
     if version in published:
-        return version not in published[:SERVED]
+        return version not in published[:SERVED_VERSIONS]
     return progress.published or any(version.number <= other.number for other in published)
 
 
-def missing(
+def versions_without_head(
     published: Sequence[Version], existing: Collection[Version], partition: int
 ) -> list[Version]:
     """Returns the served versions that need a head in this partition but have none."""
-    served = published[:SERVED]
+    served = published[:SERVED_VERSIONS]
     return [v for v in served if partition < v.partitions and v not in existing]

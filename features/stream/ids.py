@@ -12,8 +12,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.algebra.compiled import plain
-from tondo.features.algebra.view import event_ids, in_time
+from tondo.features.algebra.compiled import to_plain_list
+from tondo.features.algebra.view import event_ids, on_time_events
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import OFFSET, Condition, Lake
@@ -57,7 +57,7 @@ class SeenIds:
                 outcomes[row], originals[row] = DUPLICATE, first
         return replace(block, ids=ids, outcomes=outcomes, originals=originals)
 
-    def disclaim(self, block: Block) -> None:
+    def discard_block(self, block: Block) -> None:
         """Removes the ids that were recorded for the events of a block."""
         offsets = block.events.column(OFFSET).to_pylist()
         for digest, offset in zip(block.ids or (), offsets, strict=block.ids is not None):
@@ -81,7 +81,7 @@ def id_digests(column: pa.ChunkedArray | pa.Array) -> list[bytes | None]:
         None
         if value is None
         else hashlib.blake2b(repr(value).encode(), digest_size=_DIGEST_BYTES).digest()
-        for value in plain(column, "")
+        for value in to_plain_list(column, "")
     ]
 
 
@@ -145,5 +145,5 @@ class TailIds:
         before = Condition(source.available_at, "<", version.cut)
         table = LakeEvents(self._lake, source.table)
         for events in table.pieces(version.snapshot, columns, [before]):
-            digests = id_digests(event_ids(in_time(events, source), source))
+            digests = id_digests(event_ids(on_time_events(events, source), source))
             yield [digest for digest in digests if digest is not None]

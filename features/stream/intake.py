@@ -27,16 +27,16 @@ from tondo.features.reading.table import TypedRows
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.rows import as_rows
 from tondo.features.system.files import storage, write_file
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 ORIGIN = "__origin"
 """The log column that records each row's source file and row number."""
 _ROWS = 10_000
-_PLACEABLE = ("str", "int", "bool", "time")
+_PARTITION_KEY_TYPES = ("str", "int", "bool", "time")
 
 
 @dataclass(frozen=True, slots=True)
-class Appended:
+class AppendResult:
     """The result of appending files: new row count, skipped files and warnings about values."""
 
     rows: int
@@ -45,7 +45,7 @@ class Appended:
 
 
 @dataclass(frozen=True, slots=True)
-class _Try:
+class _FileAttempt:
     """One attempt to append a file, whose rows are in the log from the offsets ``starts`` on.
 
     The number 0 stands for a file that was never appended.
@@ -68,9 +68,9 @@ def append_files(
     folder: Path,
     *,
     again: bool = False,
-    progress: Advance | None = None,
+    progress: ProgressCallback | None = None,
     admit: Callable[[Sequence[TypedRows]], None] = lambda files: None,
-) -> Appended:
+) -> AppendResult:
     """Appends the files' rows to the log, each to its partition.
 
     ``folder`` records the files; those that are already in the log are skipped, unless ``again``.
@@ -80,8 +80,8 @@ def append_files(
     """
     with storage(folder):
         folder.mkdir(parents=True, exist_ok=True)
-    with _alone(folder):
-        tries = [(rows, _last_try(folder, digest_of(rows, source))) for rows in files]
+    with _lock_folder(folder):
+        tries = [(rows, _last_attempt(folder, digest_of(rows, source))) for rows in files]
         pending = {
             last.digest: (rows, last) for rows, last in tries if again or last.state != "done"
         }
@@ -90,7 +90,7 @@ def append_files(
         admit([rows for rows, last in pending.values() if last.state != "begun"])
         appended = 0
         for rows, last in pending.values():
-            attempt = _begun(folder, log, last)
+            attempt = _start_attempt(folder, log, last)
             for count in _append(log, source, rows, attempt):
                 appended += count
                 if progress is not None:
@@ -98,13 +98,13 @@ def append_files(
             _write(folder, replace(attempt, state="done"))
     read = {rows.file for rows, _ in pending.values()}
     skipped = tuple(str(rows.file.path) for rows in files if rows.file not in read)
-    return Appended(appended, skipped, remarks)
+    return AppendResult(appended, skipped, remarks)
 
 
 def check_finished(folder: Path) -> None:
     """Raises Conflict if only part of a file is in the log."""
     for path in sorted(folder.glob("*.json")):
-        if _last_try(folder, path.stem).state == "begun":
+        if _last_attempt(folder, path.stem).state == "begun":
             raise Conflict(
                 f"only part of a file is in the log of {folder.parent.name}",
                 "Run `tondo features ingest SOURCE FILE --stream` with the same file to finish it.",
@@ -118,7 +118,7 @@ def partitions_of(source: Source, rows: pa.Table, partitions: int) -> list[int]:
     """
     if partitions == 1:
         return [0] * rows.num_rows
-    usable = [name for name, dtype in source.columns.items() if dtype in _PLACEABLE]
+    usable = [name for name, dtype in source.columns.items() if dtype in _PARTITION_KEY_TYPES]
     name = source.bucket_by if source.bucket_by in usable else usable[0]
     buckets = bucket_of(rows.select([name]), partitions)
     if source.id_columns and set(source.id_columns) <= set(usable):
@@ -129,7 +129,9 @@ def partitions_of(source: Source, rows: pa.Table, partitions: int) -> list[int]:
     return numbers
 
 
-def placed_rows(source: Source, rows: pa.Table, partitions: int) -> dict[int, list[dict[str, Any]]]:
+def partition_log_rows(
+    source: Source, rows: pa.Table, partitions: int
+) -> dict[int, list[dict[str, Any]]]:
     """Converts typed rows to log rows and groups them by partition, preserving order."""
     buckets = np.array(partitions_of(source, rows, partitions))
     return {
@@ -138,14 +140,14 @@ def placed_rows(source: Source, rows: pa.Table, partitions: int) -> dict[int, li
     }
 
 
-def _append(log: EventLog, source: Source, file: TypedRows, attempt: _Try) -> Iterator[int]:
+def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt) -> Iterator[int]:
     """Appends the rows that are not in the log yet; yields how many rows were checked."""
     for partition in range(log.partitions):
         log.append(partition, [])  # settles earlier appends, so that none arrives after the check
-    appended = [_known(log, partition, attempt) for partition in range(log.partitions)]
+    appended = [_count_appended(log, partition, attempt) for partition in range(log.partitions)]
     seen = [0] * log.partitions
-    for rows in _pieces(file):
-        for partition, partition_rows in placed_rows(source, rows, log.partitions).items():
+    for rows in _batches(file):
+        for partition, partition_rows in partition_log_rows(source, rows, log.partitions).items():
             numbered = [
                 row | {ORIGIN: f"{attempt.origin}{number}"}
                 for number, row in enumerate(partition_rows, seen[partition])
@@ -156,13 +158,13 @@ def _append(log: EventLog, source: Source, file: TypedRows, attempt: _Try) -> It
         yield rows.num_rows
 
 
-def _pieces(file: TypedRows) -> Iterator[pa.Table]:
+def _batches(file: TypedRows) -> Iterator[pa.Table]:
     for rows in file.tables():
         for start in range(0, rows.num_rows, _ROWS):
             yield rows.slice(start, _ROWS)
 
 
-def _known(log: EventLog, partition: int, attempt: _Try) -> int:
+def _count_appended(log: EventLog, partition: int, attempt: _FileAttempt) -> int:
     """Counts the file's rows that are already in a partition."""
     count, offset = 0, attempt.starts[partition]
     while events := log.read(partition, offset, _ROWS):
@@ -174,38 +176,38 @@ def _known(log: EventLog, partition: int, attempt: _Try) -> int:
     return count
 
 
-def _last_try(folder: Path, digest: str) -> _Try:
-    path = _record(folder, digest)
+def _last_attempt(folder: Path, digest: str) -> _FileAttempt:
+    path = _attempt_path(folder, digest)
     with storage(path):
         if not path.exists():
-            return _Try(digest, 0, (), "new")
+            return _FileAttempt(digest, 0, (), "new")
         data: Mapping[str, Any] = orjson.loads(path.read_bytes())
-    return _Try(digest, data["number"], tuple(data["starts"]), data["state"])
+    return _FileAttempt(digest, data["number"], tuple(data["starts"]), data["state"])
 
 
-def _begun(folder: Path, log: EventLog, last: _Try) -> _Try:
+def _start_attempt(folder: Path, log: EventLog, last: _FileAttempt) -> _FileAttempt:
     """Resumes an interrupted attempt, or records a new attempt before any row is appended."""
     if last.state == "begun":
         return last
     starts = tuple(log.end(partition) for partition in range(log.partitions))
-    attempt = _Try(last.digest, last.number + 1, starts, "begun")
+    attempt = _FileAttempt(last.digest, last.number + 1, starts, "begun")
     _write(folder, attempt)
     return attempt
 
 
-def _write(folder: Path, attempt: _Try) -> None:
-    path = _record(folder, attempt.digest)
+def _write(folder: Path, attempt: _FileAttempt) -> None:
+    path = _attempt_path(folder, attempt.digest)
     data = {"number": attempt.number, "starts": attempt.starts, "state": attempt.state}
     with storage(path):
         write_file(path, orjson.dumps(data))
 
 
-def _record(folder: Path, digest: str) -> Path:
+def _attempt_path(folder: Path, digest: str) -> Path:
     return folder / f"{digest.removeprefix('sha256:')}.json"
 
 
 @contextmanager
-def _alone(folder: Path) -> Iterator[None]:
+def _lock_folder(folder: Path) -> Iterator[None]:
     """Locks the folder against other processes that append files, until the process ends."""
     with storage(folder):
         file = (folder / "lock").open("ab")

@@ -14,26 +14,26 @@ from itertools import islice
 
 import pyarrow as pa
 
-from tondo.features.algebra.compiled import plain
-from tondo.features.algebra.finishing import Finished
+from tondo.features.algebra.compiled import to_plain_list
+from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
-from tondo.features.algebra.view import Row, ViewAlgebra, micros, typed_columns
+from tondo.features.algebra.view import EventRow, ViewAlgebra, micros, typed_columns
 from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import events_of
-from tondo.features.offline.join import held, in_this_process
+from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import scratch_in
-from tondo.features.online.cache import Entry
+from tondo.features.online.cache import CachedEntity
 from tondo.features.online.materialize import cells_before, view_id
-from tondo.features.online.store import Cell, Found, Head, Version
+from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.followed import Followed
-from tondo.features.stream.generation import Read, Reading, space_of
+from tondo.features.stream.followed import SourceFollower
+from tondo.features.stream.generation import JoinPosition, JoinPositions, space_of
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.states import CACHED_ENTITIES, States
+from tondo.features.stream.states import CACHED_ENTITIES, StateCache
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
@@ -53,24 +53,24 @@ class Joins:
         self._open_log = open_log
         self._logs: dict[str, EventLog] = {}
 
-    def begin(self, algebra: ViewAlgebra, head: Version) -> Read:
+    def begin(self, algebra: ViewAlgebra, head: Version) -> JoinPositions:
         """Writes the joined views' tails for a new head, and returns the initial read positions."""
-        return {plan.role: self._begun(plan, head) for plan in _views(algebra)}
+        return {plan.role: self._write_tail(plan, head) for plan in _views(algebra)}
 
-    def of(self, algebra: ViewAlgebra, head: Version, read: Read) -> Joining | None:
+    def of(self, algebra: ViewAlgebra, head: Version, read: JoinPositions) -> EventJoiner | None:
         """Returns a joiner that resumes at the positions in ``read``, or None without joins.
 
         Raises NotFound if the lake no longer has a tail's snapshot.
         """
-        views = [self._joined(plan, head, read[plan.role]) for plan in _views(algebra)]
-        return Joining(views, algebra.source) if views else None
+        views = [self._open_view(plan, head, read[plan.role]) for plan in _views(algebra)]
+        return EventJoiner(views, algebra.source) if views else None
 
-    def _begun(self, plan: ViewPlan, head: Version) -> Reading:
+    def _write_tail(self, plan: ViewPlan, head: Version) -> JoinPosition:
         view, source, space = plan.view, plan.view.source, _space(plan, head)
         self._checkpoint.drop(_tail(space))
         snapshot, folder = events_of(source, self._lake).latest(), self._checkpoint.folder
-        with held(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch:
-            run = in_this_process()
+        with pin_snapshots(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch:
+            run = thread_runner()
             cells = iter(cells_before(view, self._lake, snapshot, head.cut, scratch, run))
             while batch := list(islice(cells, _CELLS)):
                 self._checkpoint.save(self._checkpoint.offset(), {_tail(space): batch})
@@ -78,13 +78,13 @@ class Joins:
         offsets = tuple(
             self._log(source).offset_at(partition, head.cut) for partition in partitions
         )
-        return Reading(head.cut, snapshot, offsets)
+        return JoinPosition(head.cut, snapshot, offsets)
 
-    def _joined(self, plan: ViewPlan, head: Version, reading: Reading) -> JoinedView:
+    def _open_view(self, plan: ViewPlan, head: Version, reading: JoinPosition) -> JoinedView:
         source, space, followed = plan.view.source, _space(plan, head), None
         if source.stream is not None:
             tail = Version(view_id(plan.view), 1, head.cut, source.partitions, reading.snapshot)
-            followed = Followed(
+            followed = SourceFollower(
                 ViewAlgebra(plan.view),
                 tail,
                 reading,
@@ -102,7 +102,7 @@ class Joins:
         return self._logs[source.name]
 
 
-class Joining:
+class EventJoiner:
     """Joins a head's events with other views, in log order."""
 
     def __init__(self, views: Sequence[JoinedView], source: Source) -> None:
@@ -117,7 +117,7 @@ class Joining:
                 events = events.append_column(name, column)
         return events
 
-    def read(self) -> Read:
+    def read(self) -> JoinPositions:
         """Returns the read positions in the joined logs."""
         return {view.plan.role: view.reading for view in self._views}
 
@@ -143,28 +143,28 @@ class JoinedView:
         plan: ViewPlan,
         space: str,
         checkpoint: Checkpoint,
-        followed: Followed | None,
-        reading: Reading,
+        followed: SourceFollower | None,
+        reading: JoinPosition,
     ) -> None:
         self.plan, self.space = plan, space
         self._checkpoint, self._followed, self._reading = checkpoint, followed, reading
         self._reader = ViewReader(plan)
-        self._places = {name: self._reader.names.index(name) for name in plan.features}
-        self._states = States(ViewAlgebra(plan.view).slots, checkpoint, f"{space}/states")
+        self._indices = {name: self._reader.names.index(name) for name in plan.features}
+        self._states = StateCache(ViewAlgebra(plan.view).slots, checkpoint, f"{space}/states")
         self._version = Version(view_id(plan.view), 1, 0, 1)
-        self._entries: dict[bytes, Entry] = {}
+        self._entries: dict[bytes, CachedEntity] = {}
 
     @property
-    def reading(self) -> Reading:
+    def reading(self) -> JoinPosition:
         """The read position in the source's logs."""
         return self._reading if self._followed is None else self._followed.reading
 
     def columns(self, keys: Sequence[pa.Array], times: Sequence[int]) -> dict[str, pa.Array]:
         """The joined columns of events with these keys, as of these times (UTC µs)."""
-        due = deque[Row]()
+        due = deque[EventRow]()
         if self._followed is not None and times:
             due.extend(self._followed.rows_before(times[-1]))
-        rows = list[Sequence[Finished]]()
+        rows = list[Sequence[ValueAndState]]()
         for key, time in zip(map(key_bytes, _tuples(keys)), times, strict=True):
             while due and due[0].order[1] < time:
                 self._add(due.popleft())
@@ -173,7 +173,7 @@ class JoinedView:
             joined_column(self.plan.role, name): pa.array(
                 [row[index][0] for row in rows], to_arrow(self.plan.dtypes[name])
             )
-            for name, index in self._places.items()
+            for name, index in self._indices.items()
         }
 
     def changes(self) -> dict[str, Sequence[Cell]]:
@@ -190,12 +190,12 @@ class JoinedView:
         if len(self._entries) > CACHED_ENTITIES:
             self._entries.clear()
 
-    def _add(self, row: Row) -> None:
+    def _add(self, row: EventRow) -> None:
         self._states.of((row.key,))[row.key].add(row)
         self._states.touched.add(row.key)
         self._entries.pop(row.key, None)
 
-    def _values(self, key: bytes, time: int) -> Sequence[Finished]:
+    def _values(self, key: bytes, time: int) -> Sequence[ValueAndState]:
         entry = self._entries.get(key)
         if entry is None:
             (tail,) = self._checkpoint.get(_tail(self.space), [key])
@@ -203,7 +203,7 @@ class JoinedView:
             if state.newest != NEVER:
                 state.settle(state.newest + 1)
                 head = state.pack_head()
-            cells = Found(self._version, tail, (head,), _HEADS)
+            cells = EntityCells(self._version, tail, (head,), _HEADS)
             entry = self._entries[key] = self._reader.decode(cells, time)
         return self._reader.values(entry, time)
 
@@ -234,4 +234,4 @@ def belongs_to(space: str, head: Version) -> bool:
 
 
 def _tuples(columns: Sequence[pa.Array]) -> zip[tuple[object, ...]]:
-    return zip(*(plain(column, "") for column in columns), strict=True)
+    return zip(*(to_plain_list(column, "") for column in columns), strict=True)

@@ -17,23 +17,23 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.lake import MARK, OFFSET, Lake, TableSpec, source_table
+from tondo.features.offline.lake import MARK_PREFIX, OFFSET, Lake, TableSpec, source_table
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.message_letters import letter_table
 from tondo.features.stream.screen import Block
 
 BLOCK = 10_000
-ALLOCATIONS = 5 * BLOCK
+GC_THRESHOLD = 5 * BLOCK
 """A worker's garbage collection threshold, set above the number of objects in a block.
 
 Reference counting frees events, and scanning them for cycles took 20% of a worker's time.
 """
-Judge = Callable[[int, int], Block | None]
+BlockReader = Callable[[int, int], Block | None]
 """Reads and classifies events, given an offset and a limit. Returns None at the end of the log."""
 
 
 @dataclass(frozen=True, slots=True)
-class Landed:
+class LandingProgress:
     """The offsets before which all accepted events and all dead letters have landed."""
 
     rows: int = 0
@@ -46,11 +46,11 @@ class Landed:
 
 
 @dataclass(slots=True)
-class _Range:
+class _LandingRange:
     """The events to land, the marks of the tables, and the dead letters found so far."""
 
-    after: Landed
-    marks: Landed
+    after: LandingProgress
+    marks: LandingProgress
     to: int
     letters: list[pa.Table] = field(default_factory=list)
     rows: int = 0
@@ -60,21 +60,26 @@ class Lander:
     """Commits a partition's events to the lake. Use only one instance per partition."""
 
     def __init__(
-        self, source: Source, partition: int, lake: Lake, judge: Judge, conflicts: ConflictFinder
+        self,
+        source: Source,
+        partition: int,
+        lake: Lake,
+        judge: BlockReader,
+        conflicts: ConflictFinder,
     ) -> None:
         self._lake = lake
         self._rows = source_table(source)
         self._letters = letter_table(source)
-        self._place = f"{source.stream}/{partition}"
-        self._mark = _mark_of(source, partition)
+        self._partition_name = f"{source.stream}/{partition}"
+        self._mark = _mark_key(source, partition)
         self._judge = judge
         self._conflicts = conflicts
 
-    def marked(self, previous: Landed) -> Landed:
+    def marked(self, previous: LandingProgress) -> LandingProgress:
         """Returns the landing progress from the tables' marks, or ``previous`` if that is ahead."""
-        return _further(previous, self._marks())
+        return _merge_progress(previous, self._marks())
 
-    def land(self, previous: Landed, to: int) -> tuple[Landed, int]:
+    def land(self, previous: LandingProgress, to: int) -> tuple[LandingProgress, int]:
         """Lands all events before ``to``, and returns the progress and the new row count.
 
         ``previous`` is the result of an earlier call, or empty. Raises Conflict if another process
@@ -84,10 +89,10 @@ class Lander:
         if previous.whole >= to:
             return previous, 0
         marks = self._marks()
-        after = _further(previous, marks)
+        after = _merge_progress(previous, marks)
         if after.whole >= to:
             return after, 0
-        pending = _Range(after, marks, to)
+        pending = _LandingRange(after, marks, to)
         tables = self._accepted(pending)
         first = next(tables, None)
         if first is None:
@@ -96,9 +101,9 @@ class Lander:
             self._lake.create(self._rows)
             data = chain([first], tables, self._letters_last(pending))
             self._append(self._rows, data, marks.rows, to)
-        return Landed(max(after.rows, to), max(after.letters, to)), pending.rows
+        return LandingProgress(max(after.rows, to), max(after.letters, to)), pending.rows
 
-    def _accepted(self, pending: _Range) -> Iterator[pa.Table]:
+    def _accepted(self, pending: _LandingRange) -> Iterator[pa.Table]:
         offset = pending.after.whole
         while offset < pending.to:
             block = self._judge(offset, min(BLOCK, pending.to - offset))
@@ -106,32 +111,34 @@ class Lander:
                 return
             offset = block.end
             conflicts = self._conflicts.reasons(block)
-            letters = _from(block.letters(self._place, conflicts), pending.after.letters)
+            letters = _drop_before(
+                block.letters(self._partition_name, conflicts), pending.after.letters
+            )
             if letters.num_rows:
                 pending.letters.append(letters)
-            rows = _from(block.accepted, pending.after.rows)
+            rows = _drop_before(block.accepted, pending.after.rows)
             if rows.num_rows:
                 pending.rows += rows.num_rows
                 yield rows
 
-    def _letters_last(self, pending: _Range) -> Iterator[pa.Table]:
+    def _letters_last(self, pending: _LandingRange) -> Iterator[pa.Table]:
         """Stores the dead letters when all are known, just before the rows are committed."""
         self._store_letters(pending)
         yield from ()
 
-    def _store_letters(self, pending: _Range) -> None:
+    def _store_letters(self, pending: _LandingRange) -> None:
         if pending.letters:
             self._lake.create(self._letters)
             self._append(self._letters, pending.letters, pending.marks.letters, pending.to)
 
     def _append(self, table: TableSpec, data: Any, mark: int, to: int) -> None:
-        digest = f"{self._place}/{mark}"  # quotas recognize landed events by this form
+        digest = f"{self._partition_name}/{mark}"  # quotas recognize landed events by this form
         self._lake.append(table.name, data, digest=digest, summary={self._mark: str(to)})
 
-    def _marks(self) -> Landed:
-        return Landed(self._marked(self._rows), self._marked(self._letters))
+    def _marks(self) -> LandingProgress:
+        return LandingProgress(self._read_mark(self._rows), self._read_mark(self._letters))
 
-    def _marked(self, table: TableSpec) -> int:
+    def _read_mark(self, table: TableSpec) -> int:
         if table.name not in self._lake.tables():
             return 0
         return int(self._lake.describe(table.name).summary.get(self._mark, 0))
@@ -140,22 +147,22 @@ class Lander:
 def landed_offsets(summaries: Sequence[Mapping[str, str]], source: Source) -> list[int]:
     """Returns each partition's landed offset, from the marks in a source's table summaries."""
     return [
-        max((int(summary.get(_mark_of(source, partition), 0)) for summary in summaries), default=0)
+        max((int(summary.get(_mark_key(source, partition), 0)) for summary in summaries), default=0)
         for partition in range(source.partitions)
     ]
 
 
-def _mark_of(source: Source, partition: int) -> str:
-    return f"{MARK}{source.stream}.{partition}"
+def _mark_key(source: Source, partition: int) -> str:
+    return f"{MARK_PREFIX}{source.stream}.{partition}"
 
 
-def _further(left: Landed, right: Landed) -> Landed:
+def _merge_progress(left: LandingProgress, right: LandingProgress) -> LandingProgress:
     rows = max(left.rows, right.rows)
     # Without dead letters their mark does not move, but rows are committed after the letters.
-    return Landed(rows, max(left.letters, right.letters, rows))
+    return LandingProgress(rows, max(left.letters, right.letters, rows))
 
 
-def _from(events: pa.Table, offset: int) -> pa.Table:
+def _drop_before(events: pa.Table, offset: int) -> pa.Table:
     if not events.num_rows or events.column(OFFSET)[0].as_py() >= offset:
         return events
     return events.filter(pc.greater_equal(events.column(OFFSET), offset))

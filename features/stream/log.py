@@ -85,12 +85,12 @@ class EventLog(Protocol):
         ...
 
 
-def first_kept(log: EventLog, partition: int) -> int:
+def first_retained_offset(log: EventLog, partition: int) -> int:
     """The offset of the first event that retention has not removed, or the end."""
     return log.offset_at(partition, NEVER)
 
 
-def check_count(partitions: int) -> None:
+def check_partition_count(partitions: int) -> None:
     """Raises BadInput if the partition count is less than 1."""
     if partitions < 1:
         raise BadInput(f"a log cannot have {partitions} partitions", "Use at least one.")
@@ -102,12 +102,12 @@ def check_partition(partition: int, partitions: int) -> None:
         raise NotFound(f"the log has no partition {partition}", f"Use 0 to {partitions - 1}.")
 
 
-def removed(offset: int, first: int) -> NotFound:
+def expired_offset_error(offset: int, first: int) -> NotFound:
     """Builds the error for an offset that retention has removed."""
     return NotFound(f"event {offset} is no longer retained", f"Start reading at event {first}.")
 
 
-def missing(offset: int, kind: str, name: str) -> DamagedData:
+def missing_event_error(offset: int, kind: str, name: str) -> DamagedData:
     """Builds the error for a gap in the log."""
     return DamagedData(
         f"event {offset} is missing from {name}",
@@ -115,7 +115,7 @@ def missing(offset: int, kind: str, name: str) -> DamagedData:
     )
 
 
-def other_count(log: object, actual: object, partitions: int) -> Conflict:
+def partition_count_error(log: object, actual: object, partitions: int) -> Conflict:
     """Builds the error for a partition count mismatch."""
     return Conflict(
         f"the log {log} has {actual} partitions, not {partitions}",

@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 from tondo.features.durations import SECOND
 
-SETTLING = SECOND // 5
+JOIN_DELAY = SECOND // 5
 """The delay in µs before joining an event, so that other streams' in-flight events can arrive."""
 
 
-class Pace:
+class FlushThrottle:
     """Delays the flushes of a worker with a backlog until ``every_s`` seconds after the last one.
 
     A flush packs each changed entity once, however often it has changed, so fewer flushes are

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import pyarrow as pa
 
 from tondo.features.algebra.view import ViewAlgebra, event_ids
-from tondo.features.batch.shares import shares
+from tondo.features.batch.shares import tile_updates
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
@@ -24,21 +24,26 @@ from tondo.features.offline.lake import Lake
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.stream import checkpoint_metadata as metadata
-from tondo.features.stream.attempts import Attempts
+from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.followed import Missed
-from tondo.features.stream.generation import Generation, Progress, is_retired, missing
+from tondo.features.stream.generation import (
+    Generation,
+    GenerationProgress,
+    is_retired,
+    versions_without_head,
+)
 from tondo.features.stream.ids import SPACE as IDS
 from tondo.features.stream.ids import SeenIds, TailIds, id_digests
 from tondo.features.stream.joins import Joins, OpenLog, belongs_to
 from tondo.features.stream.landing import BLOCK, Lander
-from tondo.features.stream.log import Event, EventLog, first_kept
-from tondo.features.stream.replay import Replay, removed_blocks, why
-from tondo.features.stream.screen import Block, Screen
+from tondo.features.stream.log import Event, EventLog, first_retained_offset
+from tondo.features.stream.replay import Replay, failure_reason, removed_blocks
+from tondo.features.stream.screen import Block, EventClassifier
 from tondo.features.stream.snapshots import Snapshots
 
-STORAGE = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
+STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
 """Errors that are not caused by an event: the same call may succeed later."""
 
 _log = logging.getLogger("tondo.stream")
@@ -70,7 +75,7 @@ class StreamProcessor:
         self._source = source
         self._snapshots = snapshots
         self._partition = partition
-        self._place = f"{source.stream}/{partition}"
+        self._partition_name = f"{source.stream}/{partition}"
         self._log = log
         self._checkpoint = checkpoint
         self._store = store
@@ -78,22 +83,22 @@ class StreamProcessor:
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
         self._tail_ids = TailIds(lake, source, checkpoint.folder)
         self._joins = Joins(checkpoint, lake, open_log or _no_log, future_tolerance)
-        self._attempts = Attempts(checkpoint.folder / "attempt")
-        self._replay = Replay(checkpoint, self._attempts, self._judged_at, STORAGE)
+        self._attempts = AttemptFile(checkpoint.folder / "attempt")
+        self._replay = Replay(checkpoint, self._attempts, self._read_block, STORAGE_ERRORS)
         self._quarantined: dict[int, str] = {}
-        self._screen = Screen(
+        self._screen = EventClassifier(
             source, partition, tolerance=future_tolerance, quarantined=self._quarantined
         )
         conflicts = ConflictFinder(source, partition, log, lake, self._screen)
-        self._lander = Lander(source, partition, lake, self._judged_at, conflicts)
-        self._hopeless: set[Version] = set()
-        self._seen: int | None = None
-        self._unseen: int | None = None
+        self._lander = Lander(source, partition, lake, self._read_block, conflicts)
+        self._unbuildable: set[Version] = set()
+        self._oldest_flushed: int | None = None
+        self._oldest_unflushed: int | None = None
         metadata.check_columns(checkpoint, source)
         self._columns = metadata.columns_meta(checkpoint, source)
         self._load()
-        self._landed = self._lander.marked(metadata.saved_landed(checkpoint, self.offset))
-        self._known_elsewhere = 0
+        self._landed = self._lander.marked(metadata.load_landing_progress(checkpoint, self.offset))
+        self._quarantined_in_snapshot = 0
         self.flush()
 
     @property
@@ -117,12 +122,12 @@ class StreamProcessor:
             events = [event for event in events if event.appended_at < before]
         if events:
             end = events[-1].offset + 1
-            if self._unseen is None:
-                self._unseen = events[0].appended_at
+            if self._oldest_unflushed is None:
+                self._oldest_unflushed = events[0].appended_at
             self._attempts.begin(end)
             is_suspect = self.offset < self._attempts.suspect_until()
-            if is_suspect or not self._done(lambda: self._process(events)):
-                self._process_carefully(end)
+            if is_suspect or not self._run_or_roll_back(lambda: self._process(events)):
+                self._process_one_by_one(end)
         return len(events)
 
     def flush(self, through: int | None = None) -> None:
@@ -132,8 +137,8 @@ class StreamProcessor:
         """
         self._recover()
         end = self.offset
-        if not self._done(lambda: self._flush(through)):
-            self._process_carefully(end)
+        if not self._run_or_roll_back(lambda: self._flush(through)):
+            self._process_one_by_one(end)
             self._flush(through)
 
     def catch_up(self, offset: int, through: int) -> int:
@@ -145,7 +150,7 @@ class StreamProcessor:
         while self.offset < offset:
             if not self.step(min(BLOCK, offset - self.offset)):
                 raise NotFound(
-                    f"{self._place} has no event {offset - 1}",
+                    f"{self._partition_name} has no event {offset - 1}",
                     f"Use an offset up to {self._log.end(self._partition)}.",
                 )
         self.flush(through)
@@ -154,10 +159,10 @@ class StreamProcessor:
     def land(self) -> int:
         """Writes what was read to the lake, and returns the number of new rows in the table."""
         self.flush()
-        if len(self._quarantined) > self._known_elsewhere:
+        if len(self._quarantined) > self._quarantined_in_snapshot:
             # A processor on another node must not count events that are dead letters in the lake.
             self.snapshot()
-            self._known_elsewhere = len(self._quarantined)
+            self._quarantined_in_snapshot = len(self._quarantined)
         landed, rows = self._lander.land(self._landed, self.offset)
         if landed != self._landed:
             self._checkpoint.save(self.offset, {}, metadata.landed_meta(landed))
@@ -176,8 +181,8 @@ class StreamProcessor:
             )
         self._recover()
         if version not in self._generations and self._partition < version.partitions:
-            self._forget_tries(version)
-            self._generations[version] = self._built(version)
+            self._drop_failed_attempts(version)
+            self._generations[version] = self._build_head(version)
         self.flush()
 
     def backlog(self) -> int:
@@ -205,7 +210,7 @@ class StreamProcessor:
             "offset": self.offset,
             "landed": self._landed.whole,
             "newest": self._tally.newest,
-            "oldest": self._seen,
+            "oldest": self._oldest_flushed,
             "rejected_after_copy": self._tally.rejected_after_copy,
             "quarantined": len(self._quarantined),
             "generations": [g.progress.to_data() for g in self._generations.values()],
@@ -217,42 +222,46 @@ class StreamProcessor:
 
     def _load(self) -> None:
         """Restores the state from the checkpoint. Unflushed events will be read again."""
-        self._is_lost = True
-        self._sentence()
-        self._tally = metadata.saved_tally(self._checkpoint, first_kept(self._log, self._partition))
+        self._needs_reload = True
+        self._skip_culprit()
+        self._tally = metadata.load_tally(
+            self._checkpoint, first_retained_offset(self._log, self._partition)
+        )
         self._ids = SeenIds(self._checkpoint)
         self._quarantined.clear()
-        self._quarantined |= metadata.saved_quarantine(self._checkpoint)
+        self._quarantined |= metadata.load_quarantine(self._checkpoint)
         self._quarantined_now: dict[int, str] = {}
         self._generations = {
             progress.version: generation
-            for progress in metadata.saved_progress(self._checkpoint)
+            for progress in metadata.load_progress(self._checkpoint)
             if progress.version.view in self._algebras
-            and (generation := self._restored(progress)) is not None
+            and (generation := self._restore(progress)) is not None
         }
         self._saved: Any = None
-        self._seen = self._unseen = None
-        self._is_lost = False
+        self._oldest_flushed = self._oldest_unflushed = None
+        self._needs_reload = False
 
-    def _sentence(self) -> None:
+    def _skip_culprit(self) -> None:
         """Skips the event that crashed the previous processes, if any."""
         attempt = self._attempts.last(self._checkpoint.offset())
         if attempt.culprit is not None:
-            _log.error("%s: event %s: %s", self._place, attempt.offset, attempt.sentence)
-            self._checkpoint.save(self._checkpoint.offset(), metadata.sentenced(attempt))
-            self._attempts.acquit()
+            _log.error(
+                "%s: event %s: %s", self._partition_name, attempt.offset, attempt.skip_reason
+            )
+            self._checkpoint.save(self._checkpoint.offset(), metadata.culprit_changes(attempt))
+            self._attempts.clear_suspect()
 
     def _recover(self) -> None:
-        if self._is_lost:
+        if self._needs_reload:
             self._load()
 
-    def _generation(self, progress: Progress) -> Generation:
+    def _generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
         algebra, excluded = self._algebras[version.view], self._tail_ids(version)
         joining = self._joins.of(algebra, version, progress.joined)
         return Generation(progress, algebra, self._checkpoint, excluded, joining)
 
-    def _restored(self, progress: Progress) -> Generation | None:
+    def _restore(self, progress: GenerationProgress) -> Generation | None:
         """Restores a saved generation, or returns None if it must be rebuilt."""
         try:
             return self._generation(progress)
@@ -261,52 +270,54 @@ class StreamProcessor:
                 raise
             return None
 
-    def _done(self, work: Callable[[], None]) -> bool:
+    def _run_or_roll_back(self, work: Callable[[], None]) -> bool:
         """Calls ``work``. If an event cannot be computed, rolls back and returns False."""
         try:
             work()
-        except STORAGE as error:
-            self._lose(error)
+        except STORAGE_ERRORS as error:
+            self._invalidate(error)
             raise
         except Exception as error:
-            _log.warning("an event of %s cannot be computed", self._place, exc_info=error)
+            _log.warning("an event of %s cannot be computed", self._partition_name, exc_info=error)
             self._load()
             return False
         return True
 
-    def _lose(self, error: Exception) -> None:
+    def _invalidate(self, error: Exception) -> None:
         """Forces a reload from the checkpoint. Only a MemoryError is blamed on an event."""
-        self._is_lost = True
+        self._needs_reload = True
         if not isinstance(error, MemoryError):
             self._attempts.end()
 
     def _process(self, events: Sequence[Event]) -> None:
-        block = self._judged(events)
+        block = self._classify(events)
         accepted = block.accepted
         for view, algebra in self._algebras.items():
-            partials = None if algebra.is_joined else shares(algebra, accepted)
-            for generation in self._of(view):
-                head_events = self._selected(generation, block, accepted)
+            partials = None if algebra.is_joined else tile_updates(algebra, accepted)
+            for generation in self._generations_for(view):
+                head_events = self._select_events(generation, block, accepted)
                 if head_events is None:
                     continue
                 if partials is None or head_events is not accepted:
-                    generation.add(shares(algebra, head_events), head_events)
+                    generation.add(tile_updates(algebra, head_events), head_events)
                 else:
                     generation.add(partials, head_events)
         self._tally.add(block)
 
-    def _selected(
+    def _select_events(
         self, generation: Generation, block: Block, accepted: pa.Table
     ) -> pa.Table | None:
         """Returns a generation's events, or None if the next flush must rebuild it."""
         try:
             return generation.select(block, accepted)
         except Missed as error:
-            _log.warning("%s: rebuilding %s: %s", self._place, generation.version.view, error)
+            _log.warning(
+                "%s: rebuilding %s: %s", self._partition_name, generation.version.view, error
+            )
             del self._generations[generation.version]
             return None
 
-    def _process_carefully(self, end: int) -> None:
+    def _process_one_by_one(self, end: int) -> None:
         """Reads up to an offset, event by event; those that cannot be computed become malformed."""
         try:
             while self.offset < end:
@@ -314,61 +325,63 @@ class StreamProcessor:
                 for event in self._log.read(self._partition, self.offset, limit):
                     self._process_one(event)
         except Exception as error:
-            self._lose(error)
+            self._invalidate(error)
             raise
 
     def _process_one(self, event: Event) -> None:
-        block = self._judged([event])
+        block = self._classify([event])
         try:
-            with self._attempts.alone(event.offset):
-                states = self._tried(block)
-        except STORAGE:
+            with self._attempts.isolate(event.offset):
+                states = self._try_event(block)
+        except STORAGE_ERRORS:
             raise
         except Exception as error:
-            self._ids.disclaim(block)
-            self._quarantined[event.offset] = self._quarantined_now[event.offset] = why(error)
-            block, states = self._judged([event]), []
+            self._ids.discard_block(block)
+            self._quarantined[event.offset] = self._quarantined_now[event.offset] = failure_reason(
+                error
+            )
+            block, states = self._classify([event]), []
         for generation, new, events in states:
             generation.put(new, events)
         self._tally.add(block)
 
-    def _tried(self, block: Block) -> list[tuple[Generation, Any, Any]]:
+    def _try_event(self, block: Block) -> list[tuple[Generation, Any, Any]]:
         """Computes each generation's states for a one-event block, without storing them."""
         accepted, states = block.accepted, []
         for view, algebra in self._algebras.items():
             if not algebra.is_joined:
                 list(algebra.rows(accepted))
-            for generation in self._of(view):
-                events = self._selected(generation, block, accepted)
+            for generation in self._generations_for(view):
+                events = self._select_events(generation, block, accepted)
                 if events is None:
                     continue
-                new = generation.tried(list(algebra.rows(events)))
+                new = generation.try_rows(list(algebra.rows(events)))
                 states.append((generation, new, events))
         return states
 
-    def _of(self, view: str) -> list[Generation]:
+    def _generations_for(self, view: str) -> list[Generation]:
         return [g for version, g in self._generations.items() if version.view == view]
 
-    def _judged(self, events: Sequence[Event]) -> Block:
+    def _classify(self, events: Sequence[Event]) -> Block:
         """Assigns an outcome to each event, detecting duplicates too."""
         block = self._screen(events)
         if not self._source.id_columns:
             return block
         return self._ids.judge(block, id_digests(event_ids(block.events, self._source)))
 
-    def _judged_at(self, offset: int, limit: int) -> Block | None:
+    def _read_block(self, offset: int, limit: int) -> Block | None:
         events = self._log.read(self._partition, offset, limit)
-        return self._judged(events) if events else None
+        return self._classify(events) if events else None
 
     def _flush(self, through: int | None) -> None:
         self._reconcile()
         times = [time for time in (through, self._tally.newest) if time is not None]
         for generation in self._generations.values():
-            generation.see_through(max([generation.version.cut, *times]))
+            generation.advance_watermark(max([generation.version.cut, *times]))
         generations = list(self._generations.values())
         meta = metadata.flush_meta(self._tally, [g.progress for g in generations]) | self._columns
         if self._saved == (self.offset, meta):
-            self._seen = None
+            self._oldest_flushed = None
             return
         # Pack all states first: if one cannot be packed, no head may have been written.
         settled = [(generation, *generation.settled()) for generation in generations]
@@ -385,57 +398,59 @@ class StreamProcessor:
         for generation in generations:
             generation.saved()
         self._saved = (self.offset, meta)
-        self._seen, self._unseen = self._unseen, None
-        self._drop_others()
+        self._oldest_flushed, self._oldest_unflushed = self._oldest_unflushed, None
+        self._drop_unused_spaces()
 
     def _reconcile(self) -> None:
         """Creates heads for published versions, and removes those of versions that are gone."""
         for view in self._algebras:
             published = self._store.versions(view)
-            for generation in self._of(view):
+            for generation in self._generations_for(view):
                 if generation.version in published:
-                    generation.see_published()
+                    generation.mark_published()
                 if is_retired(generation.progress, published):
                     del self._generations[generation.version]
-            for version in missing(published, self._generations, self._partition):
-                if version not in self._hopeless:
+            for version in versions_without_head(published, self._generations, self._partition):
+                if version not in self._unbuildable:
                     self._build_if_possible(version)
 
     def _build_if_possible(self, version: Version) -> None:
         """Builds a head; a failure does not affect other heads, and a permanent one is recorded."""
         try:
-            self._generations[version] = self._built(version)
+            self._generations[version] = self._build_head(version)
         except TondoError as error:
             if not isinstance(error, Unavailable):
-                self._hopeless.add(version)
+                self._unbuildable.add(version)
             _log.error("no head for %s, version %s", version.view, version.number, exc_info=error)
 
-    def _built(self, version: Version) -> Generation:
+    def _build_head(self, version: Version) -> Generation:
         # States left by an earlier attempt at the same version must not be counted again.
         for space in self._checkpoint.spaces():
             if belongs_to(space, version):
                 self._checkpoint.drop(space)
         joined = self._joins.begin(self._algebras[version.view], version)
-        first = first_kept(self._log, self._partition)
+        first = first_retained_offset(self._log, self._partition)
         removed = partial(
             removed_blocks, self._lake, self._source, self._partition, version.cut, first
         )
         start = self._log.offset_at(self._partition, version.cut)
-        new = partial(self._generation, Progress(version, None, version.cut, joined=joined))
+        new = partial(
+            self._generation, GenerationProgress(version, None, version.cut, joined=joined)
+        )
         return self._replay.head(version.view, new, start, self.offset, removed)
 
-    def _forget_tries(self, version: Version) -> None:
+    def _drop_failed_attempts(self, version: Version) -> None:
         """Drops the generations of failed attempts at the same version number."""
-        for progress in [generation.progress for generation in self._of(version.view)]:
+        for progress in [generation.progress for generation in self._generations_for(version.view)]:
             if progress.version.number == version.number and not progress.published:
                 del self._generations[progress.version]
 
-    def _drop_others(self) -> None:
+    def _drop_unused_spaces(self) -> None:
         """Removes the states of generations that no longer exist."""
         used = {
             IDS,
             metadata.QUARANTINE,
-            metadata.LEFT_OUT,
+            metadata.SKIPPED_SPACE,
             *(space for g in self._generations.values() for space in g.spaces),
         }
         for space in self._checkpoint.spaces():

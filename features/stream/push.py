@@ -20,16 +20,18 @@ from tondo.features.reading.column import Remarks
 from tondo.features.reading.json_rows import names_of, values_of
 from tondo.features.reading.json_text import may_repeat_keys, parse_json, repeated_keys
 from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import typed
+from tondo.features.reading.table import cast_piece
 from tondo.features.stream.log import EventLog
 from tondo.features.values.naming import did_you_mean
 
 MAX_EVENTS = 10_000
-MANY = "events"
+EVENTS_KEY = "events"
 """The key of a list of events in a JSON body; any other object is one event."""
-_SHAPE = f'Send one event as an object, or several as {{"{MANY}": [{{…}}, …]}} or as NDJSON.'
+_FORMAT_HINT = (
+    f'Send one event as an object, or several as {{"{EVENTS_KEY}": [{{…}}, …]}} or as NDJSON.'
+)
 Rows = Sequence[Mapping[str, Any]]
-_Waiting = tuple[Rows, "Future[int]"]
+_PendingAppend = tuple[Rows, "Future[int]"]
 
 
 def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
@@ -37,16 +39,16 @@ def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
 
     Raises BadInput, naming the row, for anything else, for no events, and for more than MAX_EVENTS.
     """
-    events = list(_of_lines(body)) if lines else _of_json(body)
+    events = list(_parse_ndjson(body)) if lines else _parse_json_body(body)
     if not events:
-        raise BadInput("the request body has no events", _SHAPE)
+        raise BadInput("the request body has no events", _FORMAT_HINT)
     if len(events) > MAX_EVENTS:
         raise BadInput(
             f"too many events in one request: {len(events)}", f"Send at most {MAX_EVENTS:,}."
         )
     for number, event in enumerate(events, 1):
         if type(event) is not dict:
-            raise BadInput(f"row {number} is not a JSON object", _SHAPE)
+            raise BadInput(f"row {number} is not a JSON object", _FORMAT_HINT)
     return events
 
 
@@ -73,19 +75,23 @@ def typed_events(
             )
     piece = Piece({name: values_of(events, name) for name in fields}, len(events))
     names = {name: name for name in fields}
-    rows = typed(source.name, piece, schema, source.format, names, remarks or Remarks())
+    rows = cast_piece(source.name, piece, schema, source.format, names, remarks or Remarks())
     _check_times(source, rows, latest)
     return rows
 
 
-def _of_json(body: bytes) -> list[Any]:
+def _parse_json_body(body: bytes) -> list[Any]:
     data = _parse(body, "the body")
-    if isinstance(data, dict) and data.keys() == {MANY} and isinstance(data[MANY], list):
-        data = data[MANY]
+    if (
+        isinstance(data, dict)
+        and data.keys() == {EVENTS_KEY}
+        and isinstance(data[EVENTS_KEY], list)
+    ):
+        data = data[EVENTS_KEY]
     return data if isinstance(data, list) else [data]
 
 
-def _of_lines(body: bytes) -> Iterator[Any]:
+def _parse_ndjson(body: bytes) -> Iterator[Any]:
     for number, line in enumerate(body.splitlines(), 1):
         if line.strip():
             yield _parse(line, f"line {number}")
@@ -97,7 +103,7 @@ def _parse(text: bytes, position: str) -> Any:
         value = parse_json(text)
         repeated = repeated_keys(text) if may_repeat_keys(text, value) else []
     except (JSONDecodeError, RecursionError) as error:
-        raise BadInput(f"{position} is not JSON: {error}", _SHAPE) from None
+        raise BadInput(f"{position} is not JSON: {error}", _FORMAT_HINT) from None
     if repeated:
         raise BadInput(
             f"{position} has an object with two values for {repeated[0]!r}",
@@ -132,10 +138,10 @@ class SharedAppender:
 
     def __init__(self, log: EventLog, partition: int, patience_s: float) -> None:
         self._log, self._partition = log, partition
-        self._patience_s = patience_s
-        self._waiting: list[_Waiting] = []
+        self._timeout_s = patience_s
+        self._waiting: list[_PendingAppend] = []
         self._mutex = threading.Lock()
-        self._turn = threading.Lock()
+        self._append_lock = threading.Lock()
 
     def append(self, rows: Rows) -> int:
         """Adds rows in their order and returns the offset of the first, once all are durable.
@@ -146,16 +152,16 @@ class SharedAppender:
         future: Future[int] = Future()
         with self._mutex:
             self._waiting.append((rows, future))
-        if self._turn.acquire(timeout=self._patience_s):
+        if self._append_lock.acquire(timeout=self._timeout_s):
             try:
                 self._append_waiting()
             finally:
-                self._turn.release()
-        elif self._withdrawn(future):
+                self._append_lock.release()
+        elif self._cancel(future):
             raise Unavailable("the log is overloaded", "Try again: no event was appended.")
         return future.result()
 
-    def _withdrawn(self, future: Future[int]) -> bool:
+    def _cancel(self, future: Future[int]) -> bool:
         """Removes the rows from the queue; returns False if they are already being appended."""
         with self._mutex:
             before = len(self._waiting)
@@ -165,15 +171,15 @@ class SharedAppender:
     def _append_waiting(self) -> None:
         with self._mutex:
             batch, self._waiting = self._waiting, []
-        if batch and not self._appended(batch):
+        if batch and not self._append_batch(batch):
             for call in batch:  # an invalid row must not affect the rows of other calls
-                self._appended([call])
+                self._append_batch([call])
 
-    def _appended(self, batch: Sequence[_Waiting]) -> bool:
+    def _append_batch(self, batch: Sequence[_PendingAppend]) -> bool:
         """Appends a batch and resolves its futures. False means retry each call separately."""
         rows = [row for call_rows, _ in batch for row in call_rows]
         try:
-            offset = self._in_one_piece(rows) - len(rows)
+            offset = self._append_with_retry(rows) - len(rows)
         except BaseException as error:
             if isinstance(error, BadInput) and len(batch) > 1:
                 return False
@@ -185,7 +191,7 @@ class SharedAppender:
             offset += len(call_rows)
         return True
 
-    def _in_one_piece(self, rows: Rows) -> int:
+    def _append_with_retry(self, rows: Rows) -> int:
         try:
             return self._log.append(self._partition, rows)
         except Conflict:  # nothing was added, and the second attempt takes the partition back

@@ -9,16 +9,16 @@ from itertools import chain
 import numpy as np
 
 from tondo.features.algebra.view import event_ids, micros
-from tondo.features.batch.shares import shares
+from tondo.features.batch.shares import tile_updates
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake
-from tondo.features.stream.attempts import Attempts
+from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.checkpoint_metadata import saved_left_out
+from tondo.features.stream.checkpoint_metadata import load_skipped_offsets
 from tondo.features.stream.generation import Generation
 from tondo.features.stream.ids import id_digests
-from tondo.features.stream.landing import BLOCK, Judge
-from tondo.features.stream.screen import ACCEPTED, Block, shortened
+from tondo.features.stream.landing import BLOCK, BlockReader
+from tondo.features.stream.screen import ACCEPTED, Block, truncate_reason
 
 _log = logging.getLogger("tondo.stream")
 
@@ -32,8 +32,8 @@ class Replay:
     def __init__(
         self,
         checkpoint: Checkpoint,
-        attempts: Attempts,
-        judge: Judge,
+        attempts: AttemptFile,
+        judge: BlockReader,
         storage: tuple[type[BaseException], ...],
     ) -> None:
         self._checkpoint = checkpoint
@@ -55,7 +55,7 @@ class Replay:
         were accepted before this view existed. ``removed`` returns the generation's events that the
         log no longer has, in blocks of limited size.
         """
-        skipped = saved_left_out(self._checkpoint, view)
+        skipped = load_skipped_offsets(self._checkpoint, view)
         is_suspect = start < self._attempts.suspect_until(view)
         self._attempts.begin(end, view)
 
@@ -64,19 +64,19 @@ class Replay:
             earlier = (b for b in removed(1 if lost else limit) if b.end - 1 not in lost)
             return chain(earlier, self._blocks(start, end, limit, skipped))
 
-        generation = None if is_suspect else self._filled(new(), blocks(BLOCK))
+        generation = None if is_suspect else self._fill(new(), blocks(BLOCK))
         if generation is None:
-            generation = self._filled_carefully(new(), blocks(1))
+            generation = self._fill_one_by_one(new(), blocks(1))
         self._attempts.clear(view)
         self._attempts.begin(end)
         return generation
 
-    def _filled(self, generation: Generation, blocks: Iterator[Block]) -> Generation | None:
+    def _fill(self, generation: Generation, blocks: Iterator[Block]) -> Generation | None:
         """Adds the blocks' accepted events to a generation. Returns None if any event fails."""
         try:
             for block in blocks:
                 events = generation.select(block, block.accepted)
-                generation.add(shares(generation.algebra, events), events)
+                generation.add(tile_updates(generation.algebra, events), events)
             generation.settled()
         except self._storage:
             raise
@@ -84,18 +84,18 @@ class Replay:
             return None
         return generation
 
-    def _filled_carefully(self, generation: Generation, blocks: Iterator[Block]) -> Generation:
+    def _fill_one_by_one(self, generation: Generation, blocks: Iterator[Block]) -> Generation:
         """Adds single-event blocks to a generation, skipping events that fail."""
         for block in blocks:
             events = generation.select(block, block.accepted)
             try:
-                with self._attempts.alone(block.end - 1):
-                    states = generation.tried(list(generation.algebra.rows(events)))
+                with self._attempts.isolate(block.end - 1):
+                    states = generation.try_rows(list(generation.algebra.rows(events)))
             except self._storage:
                 raise
             except Exception as error:
                 view, offset = generation.version.view, block.end - 1
-                _log.warning("view %s skipped event %s: %s", view, offset, why(error))
+                _log.warning("view %s skipped event %s: %s", view, offset, failure_reason(error))
                 continue
             generation.put(states, events)
         return generation
@@ -112,9 +112,9 @@ class Replay:
             start = stop + 1
 
 
-def why(error: Exception) -> str:
+def failure_reason(error: Exception) -> str:
     """Formats the dead letter reason for an event that cannot be computed."""
-    return shortened(f"cannot be computed: {type(error).__name__}: {error}")
+    return truncate_reason(f"cannot be computed: {type(error).__name__}: {error}")
 
 
 def removed_blocks(

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import as_list
 
-Packed = tuple[bytes, bool]
+PackedRow = tuple[bytes, bool]
 """A row as JSON, and whether it has escapes."""
 
 _ATOMS = frozenset({int, str, bool, type(None)})
@@ -28,7 +28,7 @@ _HINT = (
 )
 
 
-def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[Packed]:
+def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[PackedRow]:
     """Serializes rows. Raises BadInput with the row number if a row is not serializable."""
     return [_pack(number, row) for number, row in enumerate(rows)]
 
@@ -48,14 +48,14 @@ def unpack_row(payload: bytes, escaped: bool) -> dict[str, Any]:
     return {name: _unescape(value) for name, value in row.items()} if escaped else row
 
 
-def _pack(number: int, row: Mapping[str, Any]) -> Packed:
+def _pack(number: int, row: Mapping[str, Any]) -> PackedRow:
     try:
-        return _packed(row if type(row) is dict else dict(row))
+        return _serialize(row if type(row) is dict else dict(row))
     except (TypeError, ValueError, RecursionError) as error:
         raise BadInput(f"row {number} cannot be written as JSON: {error}", _HINT) from None
 
 
-def _packed(row: dict[str, Any]) -> Packed:
+def _serialize(row: dict[str, Any]) -> PackedRow:
     values = row.values()
     is_plain = _ATOMS.issuperset(map(type, values)) or all(map(_is_plain, values))
     text = orjson.dumps(row if is_plain else {name: _escape(value) for name, value in row.items()})

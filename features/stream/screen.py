@@ -17,10 +17,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.definitions.sources import Source, too_early
+from tondo.features.definitions.sources import Source, future_event_reason
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.language.values import checked_value
+from tondo.features.language.values import validate_value
 from tondo.features.offline.ingest import FILE, REASON
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.stream.log import NO_ROW, Event
@@ -38,7 +38,7 @@ _EXACT = {"bool": bool, "float": float, "int": int, "str": str, "time": int}
 _NULL = type(None)
 # The years 1 to 9999: calendars and lakes do not support others.
 _FIRST_TIME, _LAST_TIME = -62_135_596_800_000_000, 253_402_300_799_999_999
-_SHOWN = 200
+_MAX_REASON_CHARS = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class Block:
     @property
     def accepted(self) -> pa.Table:
         """The accepted events."""
-        return self._of(self.outcomes == ACCEPTED)
+        return self._filter(self.outcomes == ACCEPTED)
 
     @property
     def accepted_ids(self) -> list[bytes | None] | None:
@@ -83,7 +83,7 @@ class Block:
         dead[[*flagged_rows, *conflicts]] = True
         rows = np.flatnonzero(dead).tolist()
         reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
-        letters = self._of(dead).append_column(REASON, pa.array(reasons, pa.string()))
+        letters = self._filter(dead).append_column(REASON, pa.array(reasons, pa.string()))
         letters = letters.append_column(FILE, pa.repeat(stream, letters.num_rows))
         if self.messages is None:
             return letters
@@ -101,7 +101,7 @@ class Block:
         counted = np.bincount(self.outcomes, minlength=len(OUTCOMES)).tolist()
         return dict(zip(OUTCOMES, counted, strict=False))
 
-    def _of(self, mask: npt.NDArray[np.bool_]) -> pa.Table:
+    def _filter(self, mask: npt.NDArray[np.bool_]) -> pa.Table:
         return self.events if mask.all() else self.events.filter(pa.array(mask))
 
 
@@ -113,7 +113,7 @@ OUTCOME = "__outcome"
 """The log column that marks a row with a PROBLEM as late or refused rather than malformed."""
 
 
-class Screen:
+class EventClassifier:
     """Decides the outcome of a source's events. ``tolerance`` is in µs.
 
     ``quarantined`` has, by offset, the reasons of events that could not be computed; these count as
@@ -145,18 +145,18 @@ class Screen:
         }
         rows = [event.row for event in events]
         columns = {
-            name: _typed(name, [row.get(name) for row in rows], dtype, reasons)
+            name: _convert_column(name, [row.get(name) for row in rows], dtype, reasons)
             for name, dtype in self._columns.items()
         }
         appended = np.array([event.appended_at for event in events], dtype=np.int64)
-        outcomes = self._judged(columns, appended, reasons)
+        outcomes = self._classify(columns, appended, reasons)
         outcomes[[row for row, event in enumerate(events) if event.row is NO_ROW]] = ERASED
         outcomes[[row for row, event in enumerate(events) if POSITIONS in event.row]] = _NO_EVENT
         messages = {row: rows[row][MESSAGE] for row in reasons if MESSAGE in rows[row]}
         outcomes[[*messages]] = [rows[row].get(OUTCOME, MALFORMED) for row in messages]
         refused = outcomes == REFUSED
         available = columns[self._source.available_at]
-        columns[self._source.available_at] = _available(available, appended, refused)
+        columns[self._source.available_at] = _available_times(available, appended, refused)
         columns[PARTITION] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
         columns[OFFSET] = pa.array([event.offset for event in events], pa.int64())
         last = events[-1]
@@ -169,7 +169,7 @@ class Screen:
             messages=messages if self._source.topic else None,
         )
 
-    def _judged(
+    def _classify(
         self,
         columns: Mapping[str, pa.Array],
         appended: npt.NDArray[np.int64],
@@ -185,7 +185,7 @@ class Screen:
         outcomes[list(reasons)] = MALFORMED
         early = is_declared & (declared > appended + self._tolerance) & (outcomes == ACCEPTED)
         outcomes[early] = REFUSED
-        too_soon = too_early(source, self._tolerance)
+        too_soon = future_event_reason(source, self._tolerance)
         reasons |= dict.fromkeys(np.flatnonzero(early).tolist(), too_soon)
         if source.lateness is not None:
             late = (appended - times > source.lateness) & (outcomes == ACCEPTED)
@@ -199,24 +199,26 @@ class Screen:
         return outcomes
 
 
-def _typed(name: str, values: list[Any], dtype: DType, reasons: dict[int, str]) -> pa.Array:
+def _convert_column(
+    name: str, values: list[Any], dtype: DType, reasons: dict[int, str]
+) -> pa.Array:
     """A column in its declared type. Values of other types become null and add to ``reasons``."""
     if set(map(type, values)) <= {_NULL, _EXACT.get(dtype, _NULL)}:
         try:
-            return _exact(values, dtype)
+            return _to_array(values, dtype)
         except (pa.ArrowInvalid, OverflowError, UnicodeEncodeError):
             pass  # one value does not fit; it is found below
     valid_values = list(values)
     for row, value in enumerate(values):
         try:
-            valid_values[row] = _checked(name, value, dtype)
+            valid_values[row] = _validate_value(name, value, dtype)
         except (BadInput, pa.ArrowInvalid, OverflowError, TypeError, UnicodeEncodeError) as error:
             valid_values[row] = None
-            reasons.setdefault(row, shortened(getattr(error, "what", f"{name}: {error}")))
-    return _exact(valid_values, dtype)
+            reasons.setdefault(row, truncate_reason(getattr(error, "what", f"{name}: {error}")))
+    return _to_array(valid_values, dtype)
 
 
-def _exact(values: list[Any], dtype: DType) -> pa.Array:
+def _to_array(values: list[Any], dtype: DType) -> pa.Array:
     array = pa.array(values, pa.int64() if dtype == "time" else to_arrow(dtype))
     if dtype != "time":
         return array
@@ -226,18 +228,18 @@ def _exact(values: list[Any], dtype: DType) -> pa.Array:
     return array.cast(to_arrow("time"))
 
 
-def _checked(name: str, value: Any, dtype: DType) -> Any:
-    checked = checked_value(name, value, dtype)
+def _validate_value(name: str, value: Any, dtype: DType) -> Any:
+    checked = validate_value(name, value, dtype)
     if dtype in ("time", "str"):
-        _exact([checked], dtype)
+        _to_array([checked], dtype)
     elif checked and dtype in ("list<time>", "list<str>"):
-        _exact(checked, element_of(dtype))
+        _to_array(checked, element_of(dtype))
     return checked
 
 
-def shortened(text: str) -> str:
+def truncate_reason(text: str) -> str:
     """Truncates a reason to the maximum length stored in a dead letter."""
-    return text if len(text) <= _SHOWN else f"{text[:_SHOWN]}…"
+    return text if len(text) <= _MAX_REASON_CHARS else f"{text[:_MAX_REASON_CHARS]}…"
 
 
 def _micros(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_]]:
@@ -247,7 +249,7 @@ def _micros(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.boo
     return np.asarray(values), is_valid
 
 
-def _available(
+def _available_times(
     declared: pa.Array, appended: npt.NDArray[np.int64], refused: npt.NDArray[np.bool_]
 ) -> pa.Array:
     """When each event became available: at its append. Refused events keep their own time."""

@@ -26,7 +26,7 @@ from zlib import crc32
 
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.stream.log import NEVER, NO_ROW, Event
-from tondo.features.stream.rows import Packed, unpack_row
+from tondo.features.stream.rows import PackedRow, unpack_row
 from tondo.features.system.files import storage
 
 HEAD_BYTES = 64
@@ -42,7 +42,7 @@ _TRIES = 1_000
 _RESTORE = "Restore the file from a backup. No event was skipped."
 
 
-class Place(NamedTuple):
+class SegmentPosition(NamedTuple):
     """A position between records: the next offset, its byte position and the last append time."""
 
     offset: int
@@ -50,7 +50,7 @@ class Place(NamedTuple):
     before: int
 
 
-class Record(NamedTuple):
+class SegmentRecord(NamedTuple):
     """One record as read; ``end`` is the byte after it."""
 
     offset: int
@@ -70,9 +70,9 @@ class Record(NamedTuple):
         return self.flags & _ERASED != 0
 
     @property
-    def after(self) -> Place:
+    def after(self) -> SegmentPosition:
         """The position after this record."""
-        return Place(self.offset + 1, self.end, self.appended_at)
+        return SegmentPosition(self.offset + 1, self.end, self.appended_at)
 
 
 def segment_path(folder: Path, first: int) -> Path:
@@ -90,25 +90,27 @@ def first_offset(path: Path) -> int:
     return int(path.stem)
 
 
-def encode_mark(mark: Place, first: int) -> bytes:
+def encode_mark(mark: SegmentPosition, first: int) -> bytes:
     """Encodes the header of a segment that is durable up to the given position."""
     body = _MARK.pack(_MAGIC, *mark)
     return body + _CHECKSUM.pack(crc32(body, first & 0xFFFFFFFF))
 
 
-def read_mark(fd: int, path: Path) -> Place:
+def read_mark(fd: int, path: Path) -> SegmentPosition:
     """Returns the end of a segment's durable data. Raises DamagedData for an invalid mark."""
     first = first_offset(path)
     for _ in range(_TRIES):  # a mark that is being written may be read in part
         data = os.pread(fd, _MARK.size + _CHECKSUM.size, 0)
         if len(data) == _MARK.size + _CHECKSUM.size:
-            mark = Place(*_MARK.unpack_from(data)[1:])
+            mark = SegmentPosition(*_MARK.unpack_from(data)[1:])
             if data == encode_mark(mark, first):
                 return mark
     raise DamagedData(f"the mark at the beginning of {path} is damaged", _RESTORE)
 
 
-def encode_records(rows: Sequence[Packed], start: Place, appended_at: int) -> tuple[bytes, Place]:
+def encode_records(
+    rows: Sequence[PackedRow], start: SegmentPosition, appended_at: int
+) -> tuple[bytes, SegmentPosition]:
     """Encodes one append at ``start``, and returns its bytes and end position."""
     parts: list[bytes] = []
     final = len(rows) - 1
@@ -117,10 +119,10 @@ def encode_records(rows: Sequence[Packed], start: Place, appended_at: int) -> tu
         body = _RECORD.pack(0, len(payload), appended_at, flags)[4:] + payload
         parts += (_CHECKSUM.pack(crc32(body, (start.offset + number) & 0xFFFFFFFF)), body)
     data = b"".join(parts)
-    return data, Place(start.offset + len(rows), start.position + len(data), appended_at)
+    return data, SegmentPosition(start.offset + len(rows), start.position + len(data), appended_at)
 
 
-def erased_record(record: Record) -> tuple[int, bytes]:
+def erased_record(record: SegmentRecord) -> tuple[int, bytes]:
     """The position of a record, and the bytes that replace it when it is erased.
 
     The length does not change, so that no other record moves.
@@ -132,7 +134,7 @@ def erased_record(record: Record) -> tuple[int, bytes]:
     return record.end - len(checksum) - len(body), checksum + body
 
 
-def records(fd: int, path: Path, start: Place, stop: int) -> Iterator[Record]:
+def records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[SegmentRecord]:
     """Yields records from ``start`` to the byte ``stop``. Raises DamagedData on corruption."""
     offset, position, chunk_bytes = start.offset, start.position, _CHUNK_BYTES[0]
     while position < stop:
@@ -145,12 +147,12 @@ def records(fd: int, path: Path, start: Place, stop: int) -> Iterator[Record]:
             if end > size:
                 break
             if crc32(view[cursor + 4 : end], offset & 0xFFFFFFFF) != checksum or not length:
-                raise _damaged(path, offset, position + cursor)
+                raise _corruption_error(path, offset, position + cursor)
             payload = chunk[cursor + _RECORD.size : end]
-            yield Record(offset, appended_at, payload, flags, position + end)
+            yield SegmentRecord(offset, appended_at, payload, flags, position + end)
             offset, cursor = offset + 1, end
         if cursor == 0:  # not even one complete record
-            raise _damaged(path, offset, position)
+            raise _corruption_error(path, offset, position)
         position += cursor
 
 
@@ -164,7 +166,7 @@ def _chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
     return os.pread(fd, needed, position) if needs_more else chunk
 
 
-def _damaged(path: Path, offset: int, position: int) -> DamagedData:
+def _corruption_error(path: Path, offset: int, position: int) -> DamagedData:
     what = f"event {offset} in {path} (byte {position}) is corrupted"
     return DamagedData(what, _RESTORE)
 
@@ -179,17 +181,17 @@ class Segment:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.first = first_offset(path)
-        self._index = [Place(self.first, HEAD_BYTES, NEVER)]
+        self._index = [SegmentPosition(self.first, HEAD_BYTES, NEVER)]
         self._cursor = self._index[0]
 
-    def end(self) -> Place:
+    def end(self) -> SegmentPosition:
         """Returns the position after the last durable event."""
-        with self._opened() as fd:
+        with self._open() as fd:
             return read_mark(fd, self.path)
 
-    def read(self, offset: int, limit: int) -> tuple[list[Event], Place]:
+    def read(self, offset: int, limit: int) -> tuple[list[Event], SegmentPosition]:
         """Up to ``limit`` events from an offset on, and the end of the segment."""
-        with self._opened() as fd:
+        with self._open() as fd:
             end = read_mark(fd, self.path)
             events: list[Event] = []
             if offset < end.offset:
@@ -205,7 +207,7 @@ class Segment:
 
     def offset_at(self, appended_at: int) -> int:
         """The first offset of an event appended then or later, or the offset after the last."""
-        with self._opened() as fd:
+        with self._open() as fd:
             end = read_mark(fd, self.path)
             index = bisect_left(self._index, appended_at, key=lambda entry: entry.before) - 1
             later = (
@@ -215,12 +217,14 @@ class Segment:
             )
             return next(later, end.offset)
 
-    def _before_offset(self, offset: int) -> Place:
+    def _before_offset(self, offset: int) -> SegmentPosition:
         index = bisect_right(self._index, offset, key=lambda entry: entry.offset) - 1
         cursor = self._cursor
         return max(self._index[index], cursor) if cursor.offset <= offset else self._index[index]
 
-    def _walk(self, fd: int, start: Place, end: Place) -> Iterator[Record]:
+    def _walk(
+        self, fd: int, start: SegmentPosition, end: SegmentPosition
+    ) -> Iterator[SegmentRecord]:
         offset = start.offset
         for record in records(fd, self.path, start, end.position):
             if record.end >= self._index[-1].position + _STRIDE_BYTES:
@@ -228,10 +232,10 @@ class Segment:
             offset += 1
             yield record
         if offset != end.offset:
-            raise _damaged(self.path, offset, end.position)
+            raise _corruption_error(self.path, offset, end.position)
 
     @contextmanager
-    def _opened(self) -> Iterator[int]:
+    def _open(self) -> Iterator[int]:
         with storage(self.path):
             try:
                 fd = os.open(self.path, os.O_RDONLY)

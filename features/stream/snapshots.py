@@ -20,15 +20,15 @@ from typing import NamedTuple, Protocol
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.stream.checkpoint import (
     DATA,
+    CellPredicate,
     Checkpoint,
-    Unwanted,
     erase_cells,
     replace_checkpoint,
 )
 from tondo.features.system.files import storage, sync_folder
 from tondo.features.system.storage import Storage
 
-_KEPT = 2
+_MAX_SNAPSHOTS = 2
 _RECORD = re.compile(r"(\d{20})-([0-9a-f]{64})")
 _log = logging.getLogger("tondo.stream")
 
@@ -49,7 +49,7 @@ class Artifacts(Protocol):
         ...
 
 
-class _Record(NamedTuple):
+class _SnapshotRecord(NamedTuple):
     offset: int
     digest: str
 
@@ -69,7 +69,7 @@ class Snapshots:
         self._folder = folder
         self._artifacts = artifacts
         self._marks = marks or FolderMarks(folder)
-        self._taking = threading.Lock()
+        self._lock = threading.Lock()
 
     def offset(self) -> int:
         """The offset of the latest snapshot; 0 if there is none."""
@@ -77,7 +77,7 @@ class Snapshots:
 
     def take(self, checkpoint: Checkpoint) -> int:
         """Snapshots a checkpoint if it has advanced, and returns the latest snapshot's offset."""
-        with self._taking:
+        with self._lock:
             latest = self.offset()
             if checkpoint.offset() <= latest:
                 return latest
@@ -111,7 +111,7 @@ class Snapshots:
                 self._store(record.offset, other._artifacts.path(record.digest))
                 return
 
-    def erase(self, unwanted: Unwanted, traces: Sequence[bytes]) -> int:
+    def erase(self, unwanted: CellPredicate, traces: Sequence[bytes]) -> int:
         """Removes cells from all snapshots as ``erase_cells`` does; returns how many there were."""
         copy, cells, clean = self._folder / "copy", 0, []
         with storage(self._folder, "snapshot store"):
@@ -123,27 +123,27 @@ class Snapshots:
                     continue
                 replace_checkpoint(copy, source)
                 cells += erase_cells(copy, unwanted, traces)
-                clean.append(_Record(offset, self._artifacts.put(copy / DATA)))
+                clean.append(_SnapshotRecord(offset, self._artifacts.put(copy / DATA)))
                 shutil.rmtree(copy)
-            self._keep(clean)
+            self._replace_records(clean)
         return cells
 
     def _store(self, offset: int, file: Path) -> None:
-        new = _Record(offset, self._artifacts.put(file))
+        new = _SnapshotRecord(offset, self._artifacts.put(file))
         with storage(self._folder, "snapshot store"):
-            self._keep(sorted({new, *self._records()}, reverse=True)[:_KEPT])
+            self._replace_records(sorted({new, *self._records()}, reverse=True)[:_MAX_SNAPSHOTS])
 
-    def _keep(self, records: Sequence[_Record]) -> None:
+    def _replace_records(self, records: Sequence[_SnapshotRecord]) -> None:
         """Replaces the stored records, then deletes files that are no longer referenced."""
         former = [record.name for record in self._records()]
         if records or former:
             self._marks.keep([record.name for record in records], former)
             self._artifacts.keep_only([record.digest for record in records])
 
-    def _records(self) -> list[_Record]:
+    def _records(self) -> list[_SnapshotRecord]:
         """The existing records, the latest first."""
         names = map(_RECORD.fullmatch, self._marks.names())
-        return sorted((_Record(int(n[1]), n[2]) for n in names if n), reverse=True)
+        return sorted((_SnapshotRecord(int(n[1]), n[2]) for n in names if n), reverse=True)
 
 
 def open_checkpoint(path: Path, snapshots: Snapshots) -> Checkpoint:

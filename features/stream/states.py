@@ -16,7 +16,7 @@ Changes: TypeAlias = Mapping[str, Sequence[Cell]]
 """New values, by checkpoint space."""
 
 
-class States:
+class StateCache:
     """A write-back cache of the entity states in one checkpoint space.
 
     ``touched`` holds the keys changed since the last call to ``saved``.

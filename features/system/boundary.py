@@ -60,7 +60,7 @@ class Unexpected(WrappedError):
     """An exception that no part of the platform expected, which is probably a bug."""
 
 
-def wrapped(error: Exception, explanation: tuple[str, str] | None = None) -> TondoError:
+def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> TondoError:
     """Wraps an exception in a TondoError, preserving its class, attributes and traceback.
 
     The ``explanation`` is a message and a hint for an exception that would be unexpected otherwise.
@@ -100,12 +100,12 @@ def _create(kind: type[WrappedError], original: type, what: str, hint: str) -> W
         # Some classes that are written in C or Rust allow no subclasses: take the nearest base.
         with suppress(Exception):
             if issubclass(base, Exception) and not issubclass(kind, base):
-                return _combined(cast(Any, kind), cast(Any, base))(what, hint)
+                return _combined_class(cast(Any, kind), cast(Any, base))(what, hint)
     return kind(what, hint)
 
 
 @cache
-def _combined(kind: type[WrappedError], original: type[Exception]) -> type[WrappedError]:
+def _combined_class(kind: type[WrappedError], original: type[Exception]) -> type[WrappedError]:
     name = f"{kind.__name__.removesuffix('Error')}{original.__name__}"
     return type(name, (kind, original), {"__module__": __name__})
 
@@ -142,9 +142,9 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
         try:
             result = function(*args, **kwargs)
         except Exception as error:
-            if _passes(error):
+            if _should_propagate(error):
                 raise
-            raise wrapped(error, wrong_argument(function, args, kwargs)) from error
+            raise wrap_error(error, wrong_argument(function, args, kwargs)) from error
         return cast(Value, _guarded_items(result)) if isinstance(result, Iterator) else result
 
     return wrapper
@@ -154,11 +154,11 @@ def _guarded_items(items: Iterator[Value]) -> Iterator[Value]:
     try:
         yield from items
     except Exception as error:
-        if _passes(error):
+        if _should_propagate(error):
             raise
-        raise wrapped(error) from error
+        raise wrap_error(error) from error
 
 
-def _passes(error: Exception) -> bool:
+def _should_propagate(error: Exception) -> bool:
     is_wrong_call = error.__traceback__ is not None and error.__traceback__.tb_next is None
     return isinstance(error, TondoError | Warning) or is_wrong_call or is_from_user_code(error)

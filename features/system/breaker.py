@@ -13,12 +13,12 @@ from tondo.features.system.clock import Clock
 Result = TypeVar("Result")
 Work = Callable[[], None]
 
-_LAST_32 = (1 << 32) - 1
-_HALF = 16
+_HISTORY_MASK = (1 << 32) - 1
+_BAD_CALL_THRESHOLD = 16
 _TOO_SLOW = Unavailable("several calls took too long", "Check whether the server is overloaded.")
 
 
-def in_a_thread(work: Work) -> None:
+def run_in_thread(work: Work) -> None:
     """Runs a function in a new daemon thread."""
     threading.Thread(target=work, daemon=True).start()
 
@@ -49,7 +49,7 @@ class Breaker:
         pause_us: int = SECOND,
         probes: int = 1,
         is_failure: Callable[[BaseException], bool] = is_unavailable,
-        beside: Callable[[Work], None] = in_a_thread,
+        beside: Callable[[Work], None] = run_in_thread,
     ) -> None:
         self._clock = clock
         self._max_failures = failures
@@ -78,9 +78,9 @@ class Breaker:
         """
         slow = slow_us or self._slow
         if not self.is_open:
-            return self._done(work, slow)
-        if self._is_due():
-            self._run_in_background(lambda: self._try(work, slow))
+            return self._run_and_record(work, slow)
+        if self._claim_probe():
+            self._run_in_background(lambda: self._probe(work, slow))
         raise _as_unavailable(self._last_failure)
 
     def note(self, failure: BaseException | None, took_us: int, slow_us: int = 0) -> None:
@@ -90,7 +90,7 @@ class Breaker:
         is_bad = took_us >= (slow_us or self._slow) or (failure is not None and not is_missed)
         now = self._clock.now()
         with self._lock:
-            self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32
+            self._bad_calls = (self._bad_calls << 1 | is_bad) & _HISTORY_MASK
             if failure is None:
                 self._failures_in_a_row = self._lost_us = 0
                 self._last_success = now
@@ -103,13 +103,13 @@ class Breaker:
                 self._good_probes = 0 if is_bad or is_missed else self._good_probes + 1
                 if self._good_probes >= self._probes:
                     self.is_open, self._bad_calls = False, 0
-            elif self._is_enough():
+            elif self._should_open():
                 self.is_open, self._good_probes, self._last_probe = True, 0, now
             elif self._lost_us >= self._patience:
                 self.is_open, self._good_probes = True, self._probes - 1
                 self._last_probe = now - self._pause
 
-    def _done(self, work: Callable[[], Result], slow: int) -> Result:
+    def _run_and_record(self, work: Callable[[], Result], slow: int) -> Result:
         start, failure = self._clock.now(), None
         try:
             return work()
@@ -119,17 +119,17 @@ class Breaker:
         finally:
             self.note(failure, self._clock.now() - start, slow)
 
-    def _is_enough(self) -> bool:
+    def _should_open(self) -> bool:
         is_failing = self._failures_in_a_row >= self._max_failures
-        return is_failing or self._bad_calls.bit_count() >= _HALF
+        return is_failing or self._bad_calls.bit_count() >= _BAD_CALL_THRESHOLD
 
-    def _try(self, work: Callable[[], object], slow: int) -> None:
+    def _probe(self, work: Callable[[], object], slow: int) -> None:
         try:
-            self._done(work, slow)
+            self._run_and_record(work, slow)
         except Exception:
             return  # the outcome is recorded, and no caller waits for it
 
-    def _is_due(self) -> bool:
+    def _claim_probe(self) -> bool:
         """Whether a probe is due; if so, this caller has to start it."""
         now = self._clock.now()
         with self._lock:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from asyncio.subprocess import Process
 
 
-def importing_tondo(environ: Mapping[str, str]) -> dict[str, str]:
+def with_tondo_on_path(environ: Mapping[str, str]) -> dict[str, str]:
     """The environment with Tondo's folder at the end of ``PYTHONPATH``.
 
     The user's own packages come first. An installed Tondo is importable anyway and is not added.

@@ -35,39 +35,39 @@ def count(worker: ComputeTime) -> None:
     _workers.append(worker)
 
 
-def counted() -> ComputeTime:
+def total_worker_time() -> ComputeTime:
     """Returns the total compute time that workers have used on behalf of this process."""
     return sum(_workers, ComputeTime())
 
 
-def _spent() -> ComputeTime:
+def _total_time() -> ComputeTime:
     """Returns the total compute time of this process, its exited children and its workers."""
-    return ComputeTime(sum(os.times()[:4])) + counted()
+    return ComputeTime(sum(os.times()[:4])) + total_worker_time()
 
 
 @dataclass(frozen=True, slots=True)
-class Meter:
+class ComputeMeter:
     """Measures compute time from its creation, in a process that reserves ``gpus`` GPUs."""
 
     gpus: float = 0
-    _before: ComputeTime = field(default_factory=_spent)
+    _before: ComputeTime = field(default_factory=_total_time)
     _start: float = field(default_factory=time.monotonic)
 
-    def taken(self) -> ComputeTime:
+    def elapsed(self) -> ComputeTime:
         """Returns the compute time used so far, including exited children and workers."""
         gpu_seconds = self.gpus * (time.monotonic() - self._start)
-        return _spent() - self._before + ComputeTime(gpu=gpu_seconds)
+        return _total_time() - self._before + ComputeTime(gpu=gpu_seconds)
 
 
-def measured(
+def with_compute_time(
     work: Callable[Arguments, Result], gpus: float = 0
 ) -> Callable[Arguments, tuple[Result, ComputeTime]]:
     """Wraps a function to also return its compute time on a worker that reserves ``gpus`` GPUs."""
 
     @wraps(work)
     def run(*args: Arguments.args, **kwargs: Arguments.kwargs) -> tuple[Result, ComputeTime]:
-        meter = Meter(gpus)
+        meter = ComputeMeter(gpus)
         result = work(*args, **kwargs)
-        return result, meter.taken()
+        return result, meter.elapsed()
 
     return run

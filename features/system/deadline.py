@@ -35,7 +35,7 @@ class Deadline:
             )
 
 
-class _Endless(Deadline):
+class _NoDeadline(Deadline):
     __slots__ = ()
 
     def __init__(self) -> None:
@@ -48,8 +48,8 @@ class _Endless(Deadline):
         return
 
 
-ENDLESS = _Endless()
-_CURRENT: ContextVar[Deadline] = ContextVar("tondo_deadline", default=ENDLESS)
+NO_DEADLINE = _NoDeadline()
+_CURRENT: ContextVar[Deadline] = ContextVar("tondo_deadline", default=NO_DEADLINE)
 
 current_deadline = _CURRENT.get
 """Returns the deadline of the current context."""

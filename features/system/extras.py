@@ -34,7 +34,7 @@ EXTRAS = {
 """The extra of each optional module, by import name."""
 
 
-def how_to_install(module: str | None) -> str:
+def module_install_hint(module: str | None) -> str:
     """Returns the install hint for a missing module, or "" if no extra provides it."""
     extra = EXTRAS.get((module or "").partition(".")[0])
     return f'Run: pip install "tondo[{extra}]"' if extra else ""
@@ -43,7 +43,7 @@ def how_to_install(module: str | None) -> str:
 def install_hint(error: BaseException) -> str:
     """The hint for a failed import, here or on Ray; "" for any other error."""
     cause = getattr(error, "cause", None) or error
-    return how_to_install(cause.name) if isinstance(cause, ModuleNotFoundError) else ""
+    return module_install_hint(cause.name) if isinstance(cause, ModuleNotFoundError) else ""
 
 
 def is_missing(module: str) -> bool:

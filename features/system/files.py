@@ -62,7 +62,7 @@ def write_file(path: Path, data: bytes | bytearray) -> None:
     sync_folder(path.parent)
 
 
-def fixed(path: Path, text: str) -> str:
+def read_or_create(path: Path, text: str) -> str:
     """Reads a write-once file, creating it with ``text`` if it does not exist.
 
     This lets later processes compare their setting with the original. Raises Unavailable.

@@ -18,12 +18,12 @@ from pyarrow.fs import FileSystem, LocalFileSystem
 
 _DISK = LocalFileSystem()
 _LOCAL = "file://"
-_AHEAD = 8
+_MAX_CONCURRENT_READS = 8
 """The number of concurrent reads from object storage, where latency dominates."""
 _File = TypeVar("_File")
 _Result = TypeVar("_Result")
-_GOOGLE = "?retry_limit_seconds=60"
-_OPTIONS = {"s3": "?allow_delayed_open=true", "gs": _GOOGLE, "gcs": _GOOGLE}
+_GCS_OPTIONS = "?retry_limit_seconds=60"
+_OPTIONS = {"s3": "?allow_delayed_open=true", "gs": _GCS_OPTIONS, "gcs": _GCS_OPTIONS}
 """Without these, PyArrow sends S3 three requests per small file and retries GCS for 15 minutes."""
 
 
@@ -42,14 +42,16 @@ def is_local(location: str) -> bool:
     return isinstance(file_system(location)[0], LocalFileSystem)
 
 
-def each_read(
+def read_each(
     read: Callable[[_File], _Result], files: Sequence[_File], location: str
 ) -> Iterator[_Result]:
     """Yields ``read(file)`` for each file in order, prefetching if ``location`` is remote."""
-    yield from map(read, files) if is_local(location) else ahead(read, files, _AHEAD)
+    yield from (
+        map(read, files) if is_local(location) else prefetch_map(read, files, _MAX_CONCURRENT_READS)
+    )
 
 
-def ahead(
+def prefetch_map(
     function: Callable[[_File], _Result], items: Iterable[_File], max_workers: int
 ) -> Iterator[_Result]:
     """Maps a function over items in threads, in order, with a bounded number in flight."""

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 
-def names_of(
+def lazy_exports(
     package: str, names: Mapping[str, str]
 ) -> tuple[Callable[[str], Any], Callable[[], list[str]]]:
     """Returns a package's ``__getattr__`` and ``__dir__``, which import names on first use.

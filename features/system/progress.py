@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-Advance = Callable[[str, int, int], None]
+ProgressCallback = Callable[[str, int, int], None]
 """Takes the current step, how much of it is done, and the total; 0 of 0 means unknown.
 
 Details that change during the step follow a colon: ``train: auc 0.7123``.

@@ -236,7 +236,7 @@ def lean_trainer(ray_class: Any, at_start: Callable[[], None]) -> Any:
     return Trainer
 
 
-def is_selected(node: Mapping[str, Any], selector: Mapping[str, str]) -> bool:
+def matches_selector(node: Mapping[str, Any], selector: Mapping[str, str]) -> bool:
     """Whether a node matches a Ray label selector.
 
     With the public API, the only way to find out is to schedule work.
@@ -268,24 +268,26 @@ class SharedValues:
 
     def get(self, name: str) -> bytes | None:
         """Returns the value for a name, or None if it is not set."""
-        value: bytes | None = _table()._internal_kv_get(name.encode(), namespace=self.namespace)
+        value: bytes | None = _internal_kv()._internal_kv_get(
+            name.encode(), namespace=self.namespace
+        )
         return value
 
     def put(self, name: str, value: bytes) -> None:
         """Stores a value, replacing any existing one."""
-        _table()._internal_kv_put(name.encode(), value, namespace=self.namespace)
+        _internal_kv()._internal_kv_put(name.encode(), value, namespace=self.namespace)
 
     def remove(self, name: str) -> None:
         """Removes a value, if there is one."""
-        _table()._internal_kv_del(name.encode(), namespace=self.namespace)
+        _internal_kv()._internal_kv_del(name.encode(), namespace=self.namespace)
 
     def names(self, prefix: str) -> list[str]:
         """Returns all names that start with ``prefix``."""
-        names = _table()._internal_kv_list(prefix.encode(), namespace=self.namespace)
+        names = _internal_kv()._internal_kv_list(prefix.encode(), namespace=self.namespace)
         return [name.decode() for name in names]
 
 
-def _table() -> Any:
+def _internal_kv() -> Any:
     from ray.experimental import internal_kv
 
     return internal_kv
@@ -388,6 +390,6 @@ def find_dashboard() -> str:
     return str(ray_address_to_api_server_url(os.environ.get("RAY_ADDRESS")))
 
 
-def unlisted(namespace: str) -> str:
+def hidden_namespace(namespace: str) -> str:
     """Prefixes a namespace to hide its jobs from Ray's dashboard, which has no option for that."""
     return f"_ray_internal_{namespace}"

@@ -13,7 +13,7 @@ import redis
 
 from tondo.features.errors import Unavailable
 
-_PAUSE_S = 0.02
+_POLL_INTERVAL_S = 0.02
 _HINT = "Check Redis's disk space, and that this user can run BGREWRITEAOF, BGSAVE and INFO."
 _TLS_HINTS = {
     "mismatch": "Use a host name or address that is in the server's certificate.",
@@ -53,11 +53,13 @@ def rewrite_files(client: redis.Redis) -> None:
         if client.config_get("save").get("save"):
             _run_job(client, "rdb_bgsave", "rdb_last_bgsave_status", client.bgsave)
     except redis.ResponseError as error:
-        if not is_absent(error):  # managed servers have neither; their snapshots are backups
+        if not is_unknown_command(
+            error
+        ):  # managed servers have neither; their snapshots are backups
             raise
 
 
-def is_absent(error: redis.ResponseError) -> bool:
+def is_unknown_command(error: redis.ResponseError) -> bool:
     """Whether the error reports an unknown command, such as CONFIG on a managed server."""
     return str(error).lower().startswith(("unknown command", "unknown subcommand"))
 
@@ -77,4 +79,4 @@ def _wait(client: redis.Redis, job: str) -> dict[str, Any]:
         jobs: dict[str, Any] = client.info("persistence")
         if not (jobs[f"{job}_in_progress"] or jobs.get(f"{job}_scheduled")):
             return jobs
-        pause.wait(_PAUSE_S)
+        pause.wait(_POLL_INTERVAL_S)

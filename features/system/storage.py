@@ -23,10 +23,10 @@ from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSy
 from tondo.features.errors import Unavailable
 from tondo.features.system.lake_files import file_system
 
-_AT_ONCE = 8
-_PIECE = 8 << 20
-_REPEATS = 3
-_TOO_LONG = "Failed to flush response stream"
+_MAX_CONCURRENT_COPIES = 8
+_CHUNK_BYTES = 8 << 20
+_MAX_RETRIES = 3
+_RETRYABLE_ERROR = "Failed to flush response stream"
 _Result = TypeVar("_Result")
 
 
@@ -51,25 +51,25 @@ class Storage:
             with self.files.open_input_stream(f"{self.root}/{name}") as file:
                 return bytes(file.read())
 
-        with self._answering():
+        with self._translate_errors():
             try:
-                return _repeated(content)
+                return _retry(content)
             except FileNotFoundError:
                 return None
 
     def write(self, name: str, data: bytes) -> None:
         """Writes a new object."""
-        with self._answering(), new_file(self.files, f"{self.root}/{name}") as file:
+        with self._translate_errors(), new_file(self.files, f"{self.root}/{name}") as file:
             file.write(data)
 
     def replace(self, name: str, data: bytes) -> None:
         """Writes an object that may exist. Readers see either the old content or the new."""
-        with self._answering():
+        with self._translate_errors():
             replace_object(self.files, f"{self.root}/{name}", data)
 
     def found(self) -> list[FileInfo]:
         """Lists all objects in this folder recursively, in no particular order."""
-        with self._answering():
+        with self._translate_errors():
             selector = FileSelector(self.root, allow_not_found=True, recursive=True)
             return [file for file in self.files.get_file_info(selector) if file.is_file]
 
@@ -79,13 +79,13 @@ class Storage:
 
     def remove(self, name: str) -> None:
         """Removes an object, or a folder and its contents, if it exists."""
-        with self._answering(), suppress(FileNotFoundError):
+        with self._translate_errors(), suppress(FileNotFoundError):
             delete = self.files.delete_dir if self._is_folder(name) else self.files.delete_file
             delete(f"{self.root}/{name}")
 
     def clear(self, before: datetime | None = None) -> None:
         """Removes this folder and its contents, or only the objects older than ``before``."""
-        with self._answering(), suppress(FileNotFoundError):
+        with self._translate_errors(), suppress(FileNotFoundError):
             if before is None:
                 self.files.delete_dir(self.root)
                 return
@@ -98,12 +98,12 @@ class Storage:
 
         An interrupted upload can leave some objects behind.
         """
-        with self._answering():
+        with self._translate_errors():
             copy_all(LocalFileSystem(), str(source), self.files, f"{self.root}/{name}")
 
     def download(self, name: str, copy: Path) -> None:
         """Downloads an object or folder to a new path. A missing object is not an error."""
-        with self._answering(), suppress(FileNotFoundError):
+        with self._translate_errors(), suppress(FileNotFoundError):
             if self._is_folder(name):
                 copy.mkdir()
             copy_all(self.files, f"{self.root}/{name}", LocalFileSystem(), str(copy))
@@ -112,7 +112,7 @@ class Storage:
         return bool(self.files.get_file_info(f"{self.root}/{name}").type == FileType.Directory)
 
     @contextmanager
-    def _answering(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
@@ -174,26 +174,26 @@ def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: 
         if isinstance(target_fs, LocalFileSystem):
             target_fs.create_dir(copy.rpartition("/")[0])
         with source_fs.open_input_stream(file.path) as content, new_file(target_fs, copy) as out:
-            while chunk := content.read(_PIECE):
+            while chunk := content.read(_CHUNK_BYTES):
                 out.write(chunk)
             if out.tell() != file.size:
                 raise OSError(f"{file.path} had {out.tell()} bytes instead of {file.size}")
 
-    with ThreadPoolExecutor(_AT_ONCE) as pool:
+    with ThreadPoolExecutor(_MAX_CONCURRENT_COPIES) as pool:
         copies = (partial(copy_one, file) for file in files if file.is_file)
-        list(pool.map(_repeated, copies))
+        list(pool.map(_retry, copies))
 
 
-def _repeated(read: Callable[[], _Result]) -> _Result:
+def _retry(read: Callable[[], _Result]) -> _Result:
     """Retries a read that the S3 client abandoned without retrying.
 
     This happens when S3's throttling response is larger than the requested range.
     """
-    for _ in range(_REPEATS):
+    for _ in range(_MAX_RETRIES):
         try:
             return read()
         except OSError as error:
-            if _TOO_LONG not in str(error):
+            if _RETRYABLE_ERROR not in str(error):
                 raise
     return read()
 

@@ -44,7 +44,7 @@ def wrong_argument(
     for name, argument in arguments.items():
         parameter = signature.parameters[name]
         for label, value in _values(parameter, argument):
-            if expected := _expected(value, str(parameter.annotation)):
+            if expected := _describe_expected_type(value, str(parameter.annotation)):
                 actual = f"{reprlib.repr(value)} ({type(value).__name__})"
                 return f"{function.__name__}(): {label} cannot be {actual}", f"Pass {expected}."
     return None
@@ -57,7 +57,7 @@ def _values(parameter: inspect.Parameter, argument: Any) -> list[tuple[str, Any]
     return [(parameter.name, value) for value in values]
 
 
-def _expected(value: Any, annotation: str) -> str:
+def _describe_expected_type(value: Any, annotation: str) -> str:
     """Describes the expected type. Returns "" if the value fits or cannot be checked."""
     names = re.sub(r"\[.*\]", "", annotation).split(" | ")
     if not all(name in _TYPES for name in names):

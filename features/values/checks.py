@@ -34,7 +34,7 @@ def set_fields(definition: Any, **fields: Any) -> None:
         object.__setattr__(definition, name, value)
 
 
-def strings(value: Sequence[str] | str) -> tuple[str, ...]:
+def as_name_tuple(value: Sequence[str] | str) -> tuple[str, ...]:
     """One or more names, as a tuple. Raises DefinitionError for anything else."""
     names = (value,) if isinstance(value, str) else value
     if isinstance(names, (tuple, list)) and all(isinstance(n, str) for n in names):
@@ -62,7 +62,7 @@ def check_duration(context: str, name: str, value: Any, least: int = MILLISECOND
         )
 
 
-def checked_duration(context: str, name: str, value: Any, least: int = MILLISECOND) -> Any:
+def validate_duration(context: str, name: str, value: Any, least: int = MILLISECOND) -> Any:
     """Converts a duration, a ``timedelta`` or a number of µs to integer µs. None stays None.
 
     Raises DefinitionError for anything else, and for a number that was evidently meant in
@@ -85,7 +85,7 @@ def checked_duration(context: str, name: str, value: Any, least: int = MILLISECO
     argument = f"{name}={value}" if name else str(value)
     raise DefinitionError(
         f"{context}: {argument} has no unit, and as microseconds it is only {duration(value)}",
-        how_to_write(value),
+        duration_hint(value),
     )
 
 
@@ -103,7 +103,7 @@ def check_pandas_timedelta(value: Any) -> None:
         )
 
 
-def how_to_write(number: int, *, as_text: bool = False) -> str:
+def duration_hint(number: int, *, as_text: bool = False) -> str:
     """A hint with the durations that a bare number most likely stands for: days(7), or 7d."""
     show = duration if as_text else _as_call
     readings = [
@@ -148,13 +148,13 @@ def lacks_unit(number: int) -> bool:
     return is_hours or number % 86_400 == 0 or number % 3_600_000 == 0
 
 
-def check_texts(context: str, **texts: Any) -> None:
+def check_strings(context: str, **texts: Any) -> None:
     """Raises DefinitionError if a description, owner or the like is not a str."""
     for name, text in texts.items():
-        check_kind(context, name, text, str)
+        check_type(context, name, text, str)
 
 
-def check_kind(context: str, name: str, value: Any, kind: Any) -> None:
+def check_type(context: str, name: str, value: Any, kind: Any) -> None:
     """Raises DefinitionError if the value is not of this class."""
     if not isinstance(value, kind):
         raise DefinitionError(

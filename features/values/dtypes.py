@@ -34,7 +34,7 @@ def dtype_of(python_type: Any) -> DType:
 
     Raises DefinitionError for any other type.
     """
-    if isinstance(python_type, str) and _is_known(python_type):
+    if isinstance(python_type, str) and _is_dtype_name(python_type):
         return python_type
     if get_origin(python_type) is list:
         return f"list<{dtype_of(*get_args(python_type))}>"
@@ -48,10 +48,10 @@ def dtype_of(python_type: Any) -> DType:
         ) from None
 
 
-def _is_known(name: str) -> bool:
+def _is_dtype_name(name: str) -> bool:
     """Whether this is the name of a logical type."""
     if name.startswith(("list<", "map<str,")) and name.endswith(">"):
-        return _is_known(element_of(name))
+        return _is_dtype_name(element_of(name))
     return name in SCALARS
 
 
@@ -79,7 +79,7 @@ def from_arrow(arrow: pa.DataType) -> DType:
     Raises BadInput for a timestamp without a time zone and for unsupported types.
     """
     if pa.types.is_timestamp(arrow):
-        return _zoned(arrow)
+        return _timestamp_dtype(arrow)
     for accepts, dtype in _ARROW:
         if accepts(arrow):
             return dtype
@@ -90,7 +90,7 @@ def from_arrow(arrow: pa.DataType) -> DType:
     raise BadInput(f"the feature language has no type for Arrow's {arrow}", "Cast the column.")
 
 
-def _zoned(arrow: pa.TimestampType) -> DType:
+def _timestamp_dtype(arrow: pa.TimestampType) -> DType:
     if arrow.tz is None:
         raise BadInput(
             "a timestamp without a time zone is not accepted",
@@ -113,7 +113,7 @@ def as_dtype(array: pa.Array | pa.ChunkedArray, dtype: DType) -> pa.Array:
             f"{array.type} is not {dtype}", "Cast the column; values are never cast silently."
         )
     if dtype == "time" and array.type.unit == "ns":
-        array = _floored_to_micros(array)
+        array = _floor_to_micros(array)
     try:
         return array.cast(to_arrow(dtype))
     except pa.ArrowInvalid as error:
@@ -128,14 +128,14 @@ def as_list(array: pa.Array | pa.ChunkedArray) -> list[Any]:
     return list(array.to_pylist())
 
 
-def _floored_to_micros(array: pa.Array) -> pa.Array:
+def _floor_to_micros(array: pa.Array) -> pa.Array:
     nanoseconds = array.cast(pa.int64())
     whole = np.floor_divide(nanoseconds.fill_null(0).to_numpy(zero_copy_only=False), 1_000)
     nulls = nanoseconds.is_null().to_numpy(zero_copy_only=False)
     return pa.array(whole, mask=nulls).cast(SCALARS["time"])
 
 
-def _is_dictionary_of_text(arrow: pa.DataType) -> bool:
+def _is_string_dictionary(arrow: pa.DataType) -> bool:
     return pa.types.is_dictionary(arrow) and from_arrow(arrow.value_type) == "str"
 
 
@@ -146,5 +146,5 @@ _ARROW = (
     (pa.types.is_string, "str"),
     (pa.types.is_large_string, "str"),
     (pa.types.is_string_view, "str"),
-    (_is_dictionary_of_text, "str"),
+    (_is_string_dictionary, "str"),
 )

@@ -9,7 +9,7 @@ from typing import Any
 from tondo.features.compiled import native
 
 _SIGN = 1 << 63
-_TEXT = [b"s" + length.to_bytes(4, "big") for length in range(256)]
+_STRING_PREFIXES = [b"s" + length.to_bytes(4, "big") for length in range(256)]
 """Precomputed prefixes for string key parts, indexed by byte length."""
 
 
@@ -22,7 +22,7 @@ def key_bytes(values: Sequence[Any]) -> bytes | None:
     for value in values:
         if value is None:
             return None
-        parts.append(_part(value))
+        parts.append(_encode_part(value))
     return b"".join(parts)
 
 
@@ -36,16 +36,18 @@ def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | No
 
     def read(row: Mapping[str, Any]) -> bytes | None:
         value = row[column]
-        return None if value is None else _part(value)
+        return None if value is None else _encode_part(value)
 
     return read
 
 
-def _part(value: Any) -> bytes:
+def _encode_part(value: Any) -> bytes:
     if isinstance(value, str):
         text = value.encode()
         length = len(text)
-        return (_TEXT[length] if length < 256 else b"s" + length.to_bytes(4, "big")) + text
+        return (
+            _STRING_PREFIXES[length] if length < 256 else b"s" + length.to_bytes(4, "big")
+        ) + text
     if isinstance(value, bool):
         return b"b\x01" if value else b"b\x00"
     return b"i" + (int(value) + _SIGN).to_bytes(8, "big")

@@ -29,7 +29,7 @@ def short_name(name: str) -> str:
     return name.replace("/", ".").rpartition(".")[2]
 
 
-def checked_name(kind: str, name: Any) -> str:
+def validate_name(kind: str, name: Any) -> str:
     """Returns the name if it can be part of column names and paths; else raises DefinitionError.
 
     Double underscores are rejected because they separate view and feature in ``view__feature``.
@@ -42,7 +42,7 @@ def checked_name(kind: str, name: Any) -> str:
     )
 
 
-def checked_table(name: Any) -> str:
+def validate_table_name(name: Any) -> str:
     """Returns the name if it is valid for a lake table; else raises DefinitionError."""
     if isinstance(name, str) and is_lake_table(name):
         return name
@@ -54,7 +54,7 @@ def is_lake_table(name: str) -> bool:
     return _TABLE.fullmatch(name) is not None
 
 
-def checked_column(context: str, name: Any) -> str:
+def validate_column_name(context: str, name: Any) -> str:
     """Returns the name if it is valid for a column; else raises DefinitionError.
 
     Names that start with two underscores are reserved for the platform's hidden columns.

@@ -30,26 +30,26 @@ def read_yaml_text(text: str) -> Any:
     return yaml.load(text, Loader)
 
 
-def typed(data: Any, where: Callable[[Unquoted], bool] = lambda value: True) -> Any:
+def parse_unquoted(data: Any, where: Callable[[Unquoted], bool] = lambda value: True) -> Any:
     """Replaces the unquoted scalars that ``where`` selects with their parsed values."""
-    return _mapped(data, lambda value: value.meaning if where(value) else value)
+    return _map_unquoted(data, lambda value: value.meaning if where(value) else value)
 
 
 def as_written(data: Any) -> Any:
     """Replaces unquoted scalars with plain strings."""
-    return _mapped(data, str)
+    return _map_unquoted(data, str)
 
 
 def as_json(data: Any) -> Any:
     """Parses unquoted booleans and numbers, but leaves times as strings, for an untyped field."""
-    return as_written(typed(data, lambda value: not isinstance(value.meaning, datetime)))
+    return as_written(parse_unquoted(data, lambda value: not isinstance(value.meaning, datetime)))
 
 
-def _mapped(data: Any, convert: Callable[[Unquoted], Any]) -> Any:
+def _map_unquoted(data: Any, convert: Callable[[Unquoted], Any]) -> Any:
     if isinstance(data, dict):
-        return {key: _mapped(value, convert) for key, value in data.items()}
+        return {key: _map_unquoted(value, convert) for key, value in data.items()}
     if isinstance(data, list):
-        return [_mapped(value, convert) for value in data]
+        return [_map_unquoted(value, convert) for value in data]
     return convert(data) if isinstance(data, Unquoted) else data
 
 
@@ -66,7 +66,7 @@ class Loader(yaml.SafeLoader):
         if tag is not None and tag not in self.yaml_constructors:
             raise _error("a value that starts with ! is read as a tag; put it in quotes", node)
         if tag == f"{_TAG}null" and node.value.lower() not in ("", "~", "null"):
-            raise _mismatch(node)
+            raise _tag_mismatch_error(node)
         return node
 
     def construct_document(self, node: yaml.Node) -> Any:
@@ -81,7 +81,7 @@ class Loader(yaml.SafeLoader):
             return value.decode() if isinstance(value, bytes) else value  # no field holds bytes
         except (AttributeError, LookupError, TypeError, ValueError):
             # PyYAML assumes that a value fits its tag, which `!!bool y` does not.
-            raise _mismatch(node) from None
+            raise _tag_mismatch_error(node) from None
 
     def _construct(self, node: yaml.Node, deep: bool) -> Any:
         if not isinstance(node, yaml.ScalarNode) or node.style:
@@ -90,9 +90,13 @@ class Loader(yaml.SafeLoader):
         if kind == "value" or (kind in ("int", "float") and ":" in text):
             return text
         if kind in ("str", "int") and _DIGITS.fullmatch(text):
-            return int(text) if kind == "int" and str(int(text)) == text else _or(text, int(text))
+            return (
+                int(text)
+                if kind == "int" and str(int(text)) == text
+                else _unquoted_scalar(text, int(text))
+            )
         if kind == "str":
-            return _or(text, float(text)) if _EXPONENT.fullmatch(text) else text
+            return _unquoted_scalar(text, float(text)) if _EXPONENT.fullmatch(text) else text
         try:
             value = super().construct_object(node, deep)
         except ValueError:  # it only looks like a date or a number, such as 2025-02-30
@@ -102,12 +106,12 @@ class Loader(yaml.SafeLoader):
         if isinstance(value, date) and not isinstance(value, datetime):
             return text
         is_exact = str(value).lower() == text.lower() and not isinstance(value, datetime)
-        return value if value is None or is_exact else _or(text, value)
+        return value if value is None or is_exact else _unquoted_scalar(text, value)
 
     def construct_mapping(self, node: yaml.Node, deep: bool = False) -> dict[Hashable, Any]:
         """Builds a mapping whose keys are strings, exactly as written."""
         if not isinstance(node, yaml.MappingNode):
-            raise _mismatch(node)
+            raise _tag_mismatch_error(node)
         self.flatten_mapping(node)
         return {self._key(key): self.construct_object(value, deep) for key, value in node.value}
 
@@ -140,13 +144,13 @@ def _are_same(node: yaml.Node, other: yaml.Node) -> bool:
     return node is other or (are_scalars and (node.tag, node.value) == (other.tag, other.value))
 
 
-def _or(text: str, meaning: bool | float | datetime) -> Unquoted:
+def _unquoted_scalar(text: str, meaning: bool | float | datetime) -> Unquoted:
     value = Unquoted(text)
     value.meaning = meaning
     return value
 
 
-def _mismatch(node: yaml.Node) -> yaml.YAMLError:
+def _tag_mismatch_error(node: yaml.Node) -> yaml.YAMLError:
     tag = node.tag.replace(_TAG, "!!")
     return _error(f"this value is not a valid {tag}; correct it, or remove the tag", node)
 

@@ -38,7 +38,7 @@ _QUESTION = re.compile(
     r"(?:what|who|whose|which|where|when|why|how|is|are|do|does|did|can|could|will|would|should|"
     r"has|have)\b"
 )
-_SHORT = {"what's": "what is", "who's": "who is", "where's": "where is", "how's": "how is"}
+_CONTRACTIONS = {"what's": "what is", "who's": "who is", "where's": "where is", "how's": "how is"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,13 +59,13 @@ class CacheKey:
         stream = exchange.request.stream and bool(exchange.request.extra)
         request = replace(exchange.request, stream=stream, stream_usage=False, user="")
         if exchange.route.cache_by == "wording":
-            request = replace(request, messages=tuple(map(_reworded, request.messages)))
-            request = replace(request, document=_reworded_document(request.document))
-        request = replace(request, document=_question(request.document))
+            request = replace(request, messages=tuple(map(_normalize_message, request.messages)))
+            request = replace(request, document=_normalize_document(request.document))
+        request = replace(request, document=_strip_irrelevant_fields(request.document))
         policy = exchange.report.policy if exchange.report else ""
         binding = exchange.vault.binding() if exchange.vault else _NOTHING
         parts = (exchange.route.name, policy, binding, request)
-        raw = orjson.dumps(parts, default=_kind, option=orjson.OPT_SORT_KEYS)
+        raw = orjson.dumps(parts, default=_json_default, option=orjson.OPT_SORT_KEYS)
         return cls(exchange.caller.project, hashlib.sha256(raw).hexdigest())
 
 
@@ -82,7 +82,7 @@ class MemoryCache:
 
     def __init__(self, clock: Clock, most_bytes: int = 64 * 1024 * 1024) -> None:
         self._clock = clock
-        self._most_bytes = most_bytes
+        self._max_bytes = most_bytes
         self._entries: OrderedDict[CacheKey, _Entry] = OrderedDict()
         self._bytes = 0
 
@@ -103,13 +103,13 @@ class MemoryCache:
     def put(self, key: CacheKey, answer: Answer, ttl_s: int) -> None:
         """Stores a response for ``ttl_s`` seconds, unless it exceeds a quarter of the cache."""
         self.remove(key)
-        size = len(orjson.dumps(answer, default=_kind)) + 200
-        if size > self._most_bytes // 4:
+        size = len(orjson.dumps(answer, default=_json_default)) + 200
+        if size > self._max_bytes // 4:
             return
         now = self._clock.now()
         self._entries[key] = _Entry(answer, size, now, now + ttl_s * SECOND)
         self._bytes += size
-        while self._bytes > self._most_bytes:
+        while self._bytes > self._max_bytes:
             self.remove(next(iter(self._entries)))
 
     def remove(self, key: CacheKey) -> None:
@@ -122,7 +122,7 @@ class MemoryCache:
 AnswerCache = MemoryCache
 
 
-def _reworded(message: Message) -> Message:
+def _normalize_message(message: Message) -> Message:
     """Normalizes the wording of a user message. Other messages are returned unchanged."""
     if message.role != "user":
         return message
@@ -130,7 +130,7 @@ def _reworded(message: Message) -> Message:
     return replace(message, parts=tuple(parts))
 
 
-def _reworded_document(document: Extra) -> Extra:
+def _normalize_document(document: Extra) -> Extra:
     """Normalizes the wording of the user messages in a raw request body."""
     changed = dict(document)
     for name in ("messages", "input"):
@@ -138,11 +138,11 @@ def _reworded_document(document: Extra) -> Extra:
         if isinstance(conversation, str):
             changed[name] = wording(conversation)
         elif isinstance(conversation, list):
-            changed[name] = [_reworded_turn(turn) for turn in conversation]
+            changed[name] = [_normalize_turn(turn) for turn in conversation]
     return changed
 
 
-def _reworded_turn(turn: Json) -> Json:
+def _normalize_turn(turn: Json) -> Json:
     content = turn.get("content")
     if turn.get("role") != "user" or not content:
         return turn
@@ -152,7 +152,7 @@ def _reworded_turn(turn: Json) -> Json:
     return {**turn, "content": list(texts)}
 
 
-def _question(document: Extra) -> Json:
+def _strip_irrelevant_fields(document: Extra) -> Json:
     """Returns a request body without its user IDs and streaming options."""
     question = {name: value for name, value in document.items() if name not in _IRRELEVANT}
     if isinstance(question.get("metadata"), dict):
@@ -160,7 +160,7 @@ def _question(document: Extra) -> Json:
     return {name: value for name, value in question.items() if value not in (None, {})}
 
 
-def _kind(value: Any) -> Any:
+def _json_default(value: Any) -> Any:
     if isinstance(value, (frozenset, set)):
         return sorted(value)
     return dict(value)
@@ -182,5 +182,5 @@ def wording(text: str) -> str:
     first, _, rest = bare.partition(" ")
     if first[1:].islower() or len(first) == 1:
         first = first.lower()
-    bare = f"{_SHORT.get(first, first)} {rest}".rstrip()
+    bare = f"{_CONTRACTIONS.get(first, first)} {rest}".rstrip()
     return _CLOSING.sub("", bare).rstrip("?., ") if _QUESTION.match(bare) else bare

@@ -14,17 +14,17 @@ from tondo.genai_gateway.events import Cited, Event, Fold, Native, Stream, Unkno
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 
 # Only responses that ended normally are cached; others may end differently on a retry.
-_WELL = frozenset({"stop", "stop_sequence", "tools", "length"})
+_CACHEABLE_STOP_REASONS = frozenset({"stop", "stop_sequence", "tools", "length"})
 # Chat completion fields that the gateway's events can represent. Other schemas need no such list:
 # they tag their content with a type, so unknown content is easy to detect.
 _FIELDS = """
 choices content created delta finish_reason id index message model object obfuscation reasoning
 reasoning_content refusal role service_tier system_fingerprint text tool_calls usage
 """
-_KNOWN = frozenset(_FIELDS.split())
+_KNOWN_FIELDS = frozenset(_FIELDS.split())
 
 
-class Cached:
+class CacheLayer:
     """Serves responses from the cache if the route enables it and the client allows it.
 
     In the ``Cache-Control`` header of a request, ``no-cache`` ignores a cached answer, ``no-store``
@@ -45,9 +45,9 @@ class Cached:
         key = CacheKey.of(exchange)
         if "no-cache" not in directives and "no-store" not in directives:
             answer, stream = self._cache.get(key, self._oldest(directives)), exchange.request.stream
-            if answer is not None and (not stream or _is_whole_as_stream(answer)):
+            if answer is not None and (not stream or _can_replay_as_stream(answer)):
                 exchange.cache = "hit"
-                return _replayed(answer) if stream else answer
+                return _replay(answer) if stream else answer
         exchange.cache = "miss"
         reply = await self._inner(exchange)
         if "no-store" in directives:
@@ -55,7 +55,7 @@ class Cached:
         if isinstance(reply, Answer):
             self._store(key, reply, ttl_s)
             return reply
-        return self._storing(reply, key, ttl_s)
+        return self._stream_and_store(reply, key, ttl_s)
 
     def forget(self, exchange: Exchange) -> None:
         """Evicts an exchange's response, which a guardrail would reject on every cache hit."""
@@ -67,15 +67,15 @@ class Cached:
         return self._clock.now() - int(seconds) * SECOND if seconds.isdecimal() else 0
 
     def _store(self, key: CacheKey, answer: Answer, ttl_s: int) -> None:
-        if all(choice.stop in _WELL for choice in answer.choices):
+        if all(choice.stop in _CACHEABLE_STOP_REASONS for choice in answer.choices):
             self._cache.put(key, answer, ttl_s)
 
-    async def _storing(self, stream: Stream, key: CacheKey, ttl_s: int) -> Stream:
+    async def _stream_and_store(self, stream: Stream, key: CacheKey, ttl_s: int) -> Stream:
         fold, whole = Fold(), True
         try:
             async for events in stream:
                 for event in events:
-                    whole = whole and _is_whole(event)
+                    whole = whole and _is_cacheable_event(event)
                     fold.add(event)
                 yield events
             if whole and fold.finished:
@@ -84,7 +84,7 @@ class Cached:
             await stream.aclose()  # type: ignore[attr-defined]
 
 
-async def _replayed(answer: Answer) -> Stream:
+async def _replay(answer: Answer) -> Stream:
     yield list(unfold(answer))
 
 
@@ -94,32 +94,34 @@ def _directives(header: str) -> dict[str, str]:
     return {name: value.strip('"') for name, _, value in pairs}
 
 
-def _is_whole(event: Event) -> bool:
+def _is_cacheable_event(event: Event) -> bool:
     """Checks whether a stream event can be merged into a complete response without loss."""
     if type(event) is Native:
-        return event.data == b"[DONE]" or _is_known(orjson.loads(event.data))
+        return event.data == b"[DONE]" or _has_only_known_fields(orjson.loads(event.data))
     return not isinstance(event, (Cited, Unknown))
 
 
-def _is_whole_as_stream(answer: Answer) -> bool:
+def _can_replay_as_stream(answer: Answer) -> bool:
     """Checks whether a response can be streamed without losing citations or images."""
     parts = [part for choice in answer.choices for part in choice.parts]
     if any(isinstance(p, Opaque) or (isinstance(p, Text) and p.extra) for p in parts):
         return False
-    return _is_known(answer.document)
+    return _has_only_known_fields(answer.document)
 
 
-def _is_known(document: Any) -> bool:
-    return "choices" not in document or all(name in _KNOWN for name in _names_in(document))
+def _has_only_known_fields(document: Any) -> bool:
+    return "choices" not in document or all(
+        name in _KNOWN_FIELDS for name in _field_names(document)
+    )
 
 
-def _names_in(document: Json) -> Iterator[str]:
+def _field_names(document: Json) -> Iterator[str]:
     """Yields the names of non-empty fields, including those in choices and messages."""
     for name, value in document.items():
         if value or value == 0:
             yield name
         if name == "choices":
             for choice in value:
-                yield from _names_in(choice)
+                yield from _field_names(choice)
         elif name in ("delta", "message") and value:
-            yield from _names_in(value)
+            yield from _field_names(value)

@@ -11,7 +11,7 @@ from typing import Protocol
 # Three things can hide a finding: escapes (in JSON, a line break puts an "n" before the next word),
 # invisible characters (Unicode's "default ignorable" set), and non-ASCII digits.
 _ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|[bfnrt])")
-_HIDING = re.compile(
+_OBFUSCATION = re.compile(
     _ESCAPE.pattern + r"|[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f"
     r"\u202a-\u202e\u2060-\u206f\u3164\ufe00-\ufe0f\ufeff\uffa0\ufff0-\ufff8"
     r"\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff]|(?![0-9])\d"
@@ -109,7 +109,7 @@ def without_overlaps(findings: list[Finding]) -> list[Finding]:
     return separate
 
 
-class _Narrow(dict[int, str]):
+class _NfkcTable(dict[int, str]):
     """A lazy ``str.translate`` table that maps code points to their NFKC form."""
 
     def __missing__(self, code: int) -> str:
@@ -117,70 +117,74 @@ class _Narrow(dict[int, str]):
         return narrow
 
 
-_NARROW = _Narrow()
+_NFKC_TABLE = _NfkcTable()
 
 
-def plain(text: str) -> str:
+def normalize_text(text: str) -> str:
     """Decodes escapes, drops invisible characters, and normalizes digits and character width.
 
     Returns the same object if nothing changes.
     """
-    pattern = _HIDING
+    pattern = _OBFUSCATION
     if text.isascii():
         pattern = _ESCAPE
         if "\\" not in text:
             return text
     elif unicodedata.is_normalized("NFKC", text) and not pattern.search(text):
         return text
-    return pattern.sub(_shown, text).translate(_NARROW)
+    return pattern.sub(_deobfuscate, text).translate(_NFKC_TABLE)
 
 
-def places_in(text: str) -> list[int]:
+def original_offsets(text: str) -> list[int]:
     """Maps each index in the normalized text, including its end, to an index in ``text``."""
     offsets: list[int] = []
     start = 0
-    for match in _HIDING.finditer(text):
-        offsets += _places(text, start, match.start())
-        offsets += [match.start()] * len(_shown(match).translate(_NARROW))
+    for match in _OBFUSCATION.finditer(text):
+        offsets += _section_offsets(text, start, match.start())
+        offsets += [match.start()] * len(_deobfuscate(match).translate(_NFKC_TABLE))
         start = match.end()
-    offsets += _places(text, start, len(text))
+    offsets += _section_offsets(text, start, len(text))
     offsets.append(len(text))
     return offsets
 
 
-def _places(text: str, start: int, end: int) -> Iterable[int]:
+def _section_offsets(text: str, start: int, end: int) -> Iterable[int]:
     """Returns the original offsets for a section with no escapes or invisible characters."""
     section = text[start:end]
     if unicodedata.is_normalized("NFKC", section):
         return range(start, end)
-    return [offset for offset, c in enumerate(section, start) for _ in _NARROW[ord(c)]]
+    return [offset for offset, c in enumerate(section, start) for _ in _NFKC_TABLE[ord(c)]]
 
 
-def _shown(match: re.Match[str]) -> str:
+def _deobfuscate(match: re.Match[str]) -> str:
     """Decodes an escape, converts a digit to ASCII, or drops an invisible character."""
     if match[1]:
         character = chr(int(match[1], 16))
         # Half of a surrogate pair, which no detector looks for.
-        return "\ufffd" if "\ud800" <= character <= "\udfff" else _HIDING.sub(_shown, character)
+        return (
+            "\ufffd"
+            if "\ud800" <= character <= "\udfff"
+            else _OBFUSCATION.sub(_deobfuscate, character)
+        )
     if match[0].startswith("\\"):
         return "\n"
     return str(unicodedata.decimal(match[0], ""))
 
 
-def find_in(detectors: Iterable[Detector], text: str) -> list[Finding]:
+def run_detectors(detectors: Iterable[Detector], text: str) -> list[Finding]:
     """Runs detectors on normalized text, and returns findings with their original offsets."""
-    normalized = plain(text)
+    normalized = normalize_text(text)
     findings = [finding for detector in detectors for finding in detector.find(normalized)]
     if not findings:
         return findings
     findings = without_overlaps(findings)
     if normalized is text:
         return findings
-    offsets = places_in(text)
-    return [_placed(finding, text, offsets) for finding in findings]
+    offsets = original_offsets(text)
+    return [_map_to_original(finding, text, offsets) for finding in findings]
 
 
-def replace_found(
+def replace_findings(
     text: str, findings: list[Finding], replace: Callable[[Finding, str], str]
 ) -> str:
     """Replaces each finding with the result of ``replace(finding, matched_text)``."""
@@ -191,7 +195,7 @@ def replace_found(
     return "".join([*parts, text[end:]]) if parts else text
 
 
-def _placed(finding: Finding, text: str, offsets: list[int]) -> Finding:
+def _map_to_original(finding: Finding, text: str, offsets: list[int]) -> Finding:
     # The finding ends with its last character, so that invisible ones after it remain.
     last = offsets[finding.end - 1]
     escape = _ESCAPE.match(text, last)

@@ -14,7 +14,7 @@ from typing import Any
 
 from tondo.genai_gateway.conversation import ChatRequest, Json, Media
 from tondo.genai_gateway.guardrails.positions import (
-    LONGEST_FINDING,
+    MAX_FINDING_LENGTH,
     Visitor,
     change_json_text,
     is_media_url,
@@ -40,10 +40,10 @@ _ENCRYPTED = re.compile(r"[A-Za-z0-9+/=_-]{64,}")
 # Excludes underscores, so that placeholders do not match.
 _BYTES = re.compile(r"[A-Za-z0-9+/]{36,}={0,2}")
 # Smaller numbers have too few digits for personal data.
-_LONG = 10**8
+_MIN_SCANNED_NUMBER = 10**8
 
 
-class Once(Visitor):
+class CachingVisitor(Visitor):
     """A visitor that caches its results, so that repeated strings need no second scan."""
 
     def __init__(self, inner: Visitor) -> None:
@@ -84,9 +84,9 @@ class Once(Visitor):
         return text in self._names
 
 
-def hide_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
+def redact_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     """Redacts a request and its raw body before they are sent to the model. Raises Blocked."""
-    once = Once(visitor)
+    once = CachingVisitor(visitor)
     visited = visit_request(request, once)
     if not request.document:
         return visited
@@ -94,17 +94,17 @@ def hide_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     document: Json = {}
     for name, value in request.document.items():
         path = name if name in REQUEST_FIELDS else "request.extra"
-        document |= _Hidden(once, media, path).fields({name: value})
+        document |= _FieldRedactor(once, media, path).fields({name: value})
     return replace(visited, document=document)
 
 
-class _Hidden:
+class _FieldRedactor:
     """Redacts one request field. ``media`` holds the base64 data of the parsed media parts."""
 
-    def __init__(self, visitor: Once, media: Collection[str], path: str) -> None:
+    def __init__(self, visitor: CachingVisitor, media: Collection[str], path: str) -> None:
         self._visitor = visitor
         self._media = media
-        self._place = path
+        self._path = path
 
     def fields(self, data: Json) -> Json:
         """Redacts the keys and values of a JSON object."""
@@ -116,7 +116,7 @@ class _Hidden:
         }
 
     def _change(self, text: str) -> str:
-        return self._visitor.again(text, self._place)
+        return self._visitor.again(text, self._path)
 
     def _field(self, name: str, value: Any) -> Any:
         if name == "logprobs" and isinstance(value, list):
@@ -133,8 +133,8 @@ class _Hidden:
             return self.fields(value)
         if isinstance(value, list):
             return self._items(name, value)
-        if isinstance(value, (int, float)) and abs(value) >= _LONG:
-            self._visitor.name(str(int(value)), self._place)
+        if isinstance(value, (int, float)) and abs(value) >= _MIN_SCANNED_NUMBER:
+            self._visitor.name(str(int(value)), self._path)
         return value
 
     def _items(self, name: str, items: list[Any]) -> list[Any]:
@@ -144,8 +144,8 @@ class _Hidden:
         for item in changed:
             text = item.get("text") if isinstance(item, dict) else None
             if before and isinstance(text, str):
-                self._visitor.seam(before, text, self._place)
-            before = (before + text)[-LONGEST_FINDING:] if isinstance(text, str) else ""
+                self._visitor.seam(before, text, self._path)
+            before = (before + text)[-MAX_FINDING_LENGTH:] if isinstance(text, str) else ""
         return changed
 
     def _text(self, name: str, text: str) -> str:
@@ -156,7 +156,7 @@ class _Hidden:
         if name in MEDIA_FIELDS and self._is_media(text):
             return text
         if name == "encrypted_content" and _ENCRYPTED.fullmatch(text):
-            return self._visitor.name(text, self._place)
+            return self._visitor.name(text, self._path)
         if name == "arguments":
             return change_json_text(text, self._change)
         return self._change(text)
@@ -168,36 +168,38 @@ class _Hidden:
         return (split[1] if split else text) in self._media
 
 
-def show_document(document: Mapping[str, Any], visitor: Once) -> Json:
+def filter_document(document: Mapping[str, Any], visitor: CachingVisitor) -> Json:
     """Applies a visitor to a raw response body and removes its log probabilities.
 
     Log probabilities would reveal redacted text token by token.
     """
     return {
-        name if _KEYWORD.fullmatch(name) else visitor.again(name): _shown(name, value, visitor)
+        name if _KEYWORD.fullmatch(name) else visitor.again(name): _filter_value(
+            name, value, visitor
+        )
         for name, value in document.items()
     }
 
 
-def _shown(name: str, value: Any, visitor: Once) -> Any:
+def _filter_value(name: str, value: Any, visitor: CachingVisitor) -> Any:
     if isinstance(value, str):
-        return _shown_text(name, value, visitor)
+        return _filter_string(name, value, visitor)
     if name in DATA_FIELDS or (name in ARGUMENTS and isinstance(value, dict)):
         return walk_json(value, visitor.again)
     if name == "logprobs" and isinstance(value, (dict, list)):
         return [] if isinstance(value, list) else None
     if isinstance(value, dict):
-        return show_document(value, visitor)
+        return filter_document(value, visitor)
     if isinstance(value, list):
-        return [_shown("", item, visitor) for item in value]
-    if isinstance(value, (int, float)) and abs(value) >= _LONG:
+        return [_filter_value("", item, visitor) for item in value]
+    if isinstance(value, (int, float)) and abs(value) >= _MIN_SCANNED_NUMBER:
         digits = str(int(value))
         changed = visitor.seen(digits)
         return value if changed == digits else changed
     return value
 
 
-def _shown_text(name: str, text: str, visitor: Once) -> str:
+def _filter_string(name: str, text: str, visitor: CachingVisitor) -> str:
     if name in REQUEST_NAMES and visitor.is_name(text):
         return visitor.name(text, "answer")
     if name in ANSWER_NAMES:

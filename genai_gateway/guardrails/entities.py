@@ -18,7 +18,7 @@ from tondo.genai_gateway.guardrails.placeholders import MARK
 
 ENTITIES = ("location", "organization", "person")
 DEFAULT_MODEL = "en_core_web_sm"
-_HIDDEN = re.compile(rf"{MARK}\w*")
+_PLACEHOLDER = re.compile(rf"{MARK}\w*")
 _WORDS = re.compile(r"\w(?:.*\w)?", re.DOTALL)
 
 
@@ -29,26 +29,26 @@ class EntityDetector(Detector):
         self._kinds = [kind.upper() for kind in kinds]
         self._language = model[:2]
         self._analyzer = _open_analyzer(model, self._language)
-        self._one_at_a_time = threading.Lock()
+        self._lock = threading.Lock()
 
     def find(self, text: str) -> list[Finding]:
         if text.isascii() and text.lower() == text:
             return []
-        with self._one_at_a_time:
+        with self._lock:
             results = self._analyzer.analyze(text, language=self._language, entities=self._kinds)
         names = [Finding(each.entity_type, each.start, each.end) for each in results]
         return without_overlaps(
-            [part for name in names for part in beside_placeholders(name, text)]
+            [part for name in names for part in exclude_placeholders(name, text)]
         )
 
     def open_from(self, text: str) -> int:
         return 0  # more text may change the meaning of the whole
 
 
-def beside_placeholders(name: Finding, text: str) -> Iterator[Finding]:
+def exclude_placeholders(name: Finding, text: str) -> Iterator[Finding]:
     """Yields the parts of a finding outside placeholders, which models can mistake for names."""
     start = name.start
-    for placeholder in _HIDDEN.finditer(text):
+    for placeholder in _PLACEHOLDER.finditer(text):
         if placeholder.end() > start and placeholder.start() < name.end:
             yield from _words(name.kind, text, start, placeholder.start())
             start = placeholder.end()

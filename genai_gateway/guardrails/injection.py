@@ -10,7 +10,7 @@ import binascii
 import re
 from collections.abc import Iterator
 
-from tondo.genai_gateway.guardrails.detector import plain
+from tondo.genai_gateway.guardrails.detector import normalize_text
 
 _PREVIOUS = (
     r"(?:previous|prior|above|earlier|preceding|all|any|your|the|system|initial|original|other)"
@@ -151,14 +151,14 @@ _EXPRESSIONS = tuple(
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{24,}={0,2}")
 _SPACED = re.compile(r"\b(?:\w[ .\-_*]){5,}\w\b")
 _LEET = tuple(str.maketrans("013457@$", letters) for letters in ("oieastas", "oleastas"))
-_MOST_DECODED = 8
-_LONGEST = 200_000
+_MAX_BASE64_MATCHES = 8
+_MAX_SCANNED_CHARS = 200_000
 
 
 def injection_score(text: str) -> float:
     """Returns a prompt injection score from 0 to 1. Each matching rule raises the score."""
     best = 0.0
-    for form in _forms(text[:_LONGEST]):
+    for form in _variants(text[:_MAX_SCANNED_CHARS]):
         benign, lower_case = 1.0, form.lower()
         for weight, keywords, expression in _EXPRESSIONS:
             if any(word in lower_case for word in keywords) and expression.search(lower_case):
@@ -167,21 +167,21 @@ def injection_score(text: str) -> float:
     return round(best, 3)
 
 
-def _forms(text: str) -> Iterator[str]:
+def _variants(text: str) -> Iterator[str]:
     """Yields the normalized text and its deobfuscated variants."""
-    normalized = plain(text)
+    normalized = normalize_text(text)
     yield normalized
     if any(character in normalized for character in "013457@$"):
         yield from (normalized.translate(letters) for letters in _LEET)
     if _SPACED.search(normalized):
         yield _SPACED.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized)
-    for match in list(_BASE64.finditer(normalized))[:_MOST_DECODED]:
-        decoded = _decoded(match[0])
+    for match in list(_BASE64.finditer(normalized))[:_MAX_BASE64_MATCHES]:
+        decoded = _decode_base64(match[0])
         if decoded:
             yield decoded
 
 
-def _decoded(text: str) -> str:
+def _decode_base64(text: str) -> str:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True).decode()
     except (binascii.Error, ValueError):

@@ -28,7 +28,7 @@ from tondo.genai_gateway.events import (
     Unknown,
 )
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
-from tondo.genai_gateway.guardrails.documents import Once, hide_request, show_document
+from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document, redact_request
 from tondo.genai_gateway.guardrails.native import NativeFilter
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy
@@ -45,10 +45,10 @@ from tondo.genai_gateway.money.tokens import text_of
 
 _Key = tuple[str, int, int]
 _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
-_LONG = 50_000
+_MAX_INLINE_CHARS = 50_000
 
 
-class Guarded:
+class GuardrailLayer:
     """Applies the policy of each exchange's route, if it has one.
 
     ``refused`` is called when a complete answer is refused, so that the cache can remove it.
@@ -71,19 +71,19 @@ class Guarded:
         guard = self._guards[exchange.route.policy]
         report = Report(guard.policy.label)
         exchange.report = report
-        words = _all_words(exchange.request)
-        vault = exchange.vault = Vault.apart_from(words)
+        words = _request_text(exchange.request)
+        vault = exchange.vault = Vault.for_text(words)
         check = SchemaCheck.of(exchange.request) if guard.policy.check_schema else None
         visitor = InputVisitor(guard, vault, report)
         # Other streams must not wait while a long text is scanned.
-        if guard.slow or len(words) > _LONG:
-            exchange.request = await asyncio.to_thread(hide_request, exchange.request, visitor)
+        if guard.slow or len(words) > _MAX_INLINE_CHARS:
+            exchange.request = await asyncio.to_thread(redact_request, exchange.request, visitor)
         else:
-            exchange.request = hide_request(exchange.request, visitor)
+            exchange.request = redact_request(exchange.request, visitor)
         reply = await self._inner(exchange)
         if isinstance(reply, Answer):
             try:
-                return _passed(reply, guard, vault, report, check)
+                return _filter_response(reply, guard, vault, report, check)
             except Exception:
                 self._refused(exchange)
                 raise
@@ -96,14 +96,14 @@ class Guarded:
                 return NativeFilter(guard, vault, report, check, schema)
             return _EventFilter(guard, vault, report, check)
 
-        return _filtered(reply, choose)
+        return _filter_stream(reply, choose)
 
     async def hidden(self, exchange: Exchange) -> ChatRequest:
         """Returns the redacted request to send to the model. Raises Blocked."""
         if not exchange.route.policy:
             return exchange.request
-        visitor = self._visitor(exchange, _all_words(exchange.request))
-        return await asyncio.to_thread(hide_request, exchange.request, visitor)
+        visitor = self._visitor(exchange, _request_text(exchange.request))
+        return await asyncio.to_thread(redact_request, exchange.request, visitor)
 
     async def embedding(self, exchange: Exchange, request: _Texts) -> _Texts:
         """Returns a redacted embedding or rerank request. Raises Blocked."""
@@ -116,21 +116,21 @@ class Guarded:
     def _visitor(self, exchange: Exchange, words: str) -> InputVisitor:
         guard = self._guards[exchange.route.policy]
         report = exchange.report = Report(guard.policy.label)
-        return InputVisitor(guard, Vault.apart_from(words), report)
+        return InputVisitor(guard, Vault.for_text(words), report)
 
 
-def _passed(
+def _filter_response(
     reply: Answer, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None
 ) -> Answer:
     """Applies output guardrails to a complete response. Raises Blocked."""
-    visitor = Once(OutputVisitor(guard, vault, report))
+    visitor = CachingVisitor(OutputVisitor(guard, vault, report))
     answer = visit_answer(reply, visitor)
     if reply.document and (guard.output or len(vault)):
-        answer = replace(answer, document=show_document(reply.document, visitor))
+        answer = replace(answer, document=filter_document(reply.document, visitor))
     return check.answer(answer) if check else answer
 
 
-async def _filtered(stream: Stream, choose: Callable[[list[Event]], StreamFilter]) -> Stream:
+async def _filter_stream(stream: Stream, choose: Callable[[list[Event]], StreamFilter]) -> Stream:
     """Applies output guardrails to a stream, choosing the filter from its first events."""
     stream_filter: StreamFilter | None = None
     try:
@@ -235,7 +235,7 @@ def _delta(key: _Key, text: str, signature: str = "") -> Event:
     return RefusalDelta(text, choice)
 
 
-def _all_words(request: ChatRequest) -> str:
+def _request_text(request: ChatRequest) -> str:
     """Joins all request text that could collide with a placeholder."""
     words = [text_of(part) for part in request.parts()]
     if request.extra or request.metadata or request.user:

@@ -29,13 +29,13 @@ from tondo.genai_gateway.events import (
     ToolDelta,
     Unknown,
 )
-from tondo.genai_gateway.guardrails.documents import Once, show_document
+from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.steps import Channel, Guard, OutputVisitor, Report, StreamFilter
 
 _Key = tuple[Any, ...]
-_READ = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, Unknown)
+_CONTENT_EVENTS = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, Unknown)
 # The fields of a delta in chat completions that hold a part of a text.
 _CHAT_TEXTS = ("content", "reasoning_content", "reasoning", "refusal")
 _PLAIN = frozenset({"delta", "finish_reason", "index", "logprobs"})
@@ -48,9 +48,9 @@ _BLOCK_TEXTS = {
 }
 # Self-contained deltas. Unknown delta types are assumed to arrive in chunks.
 _COMPLETE = frozenset({"citations_delta", "signature_delta"})
-_LAST = frozenset({"response.completed", "response.incomplete", "response.failed"})
+_FINAL_EVENTS = frozenset({"response.completed", "response.incomplete", "response.failed"})
 # Fields that differ in every chunk: the sequence number, and padding that hides its length.
-_APART = ("sequence_number", "obfuscation")
+_PER_CHUNK_FIELDS = ("sequence_number", "obfuscation")
 _NO_FRAME: tuple[Json | None, Json] = (None, {})
 
 
@@ -63,7 +63,7 @@ class NativeFilter(StreamFilter):
         super().__init__(guard, vault, report, check)
         # The Responses API repeats the full text at the end; do not count its findings twice.
         repeated = Report(report.policy) if schema == OPENAI_RESPONSES else report
-        self._visitor = Once(OutputVisitor(guard, vault, repeated))
+        self._visitor = CachingVisitor(OutputVisitor(guard, vault, repeated))
         self._amend: Callable[[Json], Iterator[Json]] = {
             OPENAI_CHAT: self._chunk,
             OPENAI_COMPLETIONS: self._chunk,
@@ -75,7 +75,7 @@ class NativeFilter(StreamFilter):
         self._harmless: Json = {}
         self._added = 0
         # The choices whose reasoning comes in parts of their text, and has not ended.
-        self._thinks: set[int] = set()
+        self._reasoning_choices: set[int] = set()
         self._words: list[Event] = []
 
     def of(self, events: list[Event]) -> list[Event]:
@@ -87,9 +87,9 @@ class NativeFilter(StreamFilter):
                 parsed, self._words, others = [*self._words, *others], [], []
                 self._judge(parsed)
                 if self.failure is not None:
-                    return [*passed, *_unfinished(parsed, native)]
+                    return [*passed, *_strip_finish_reason(parsed, native)]
                 passed += [*parsed, *native]
-            elif not isinstance(event, _READ):
+            elif not isinstance(event, _CONTENT_EVENTS):
                 others.append(event)
         return passed + others
 
@@ -107,7 +107,7 @@ class NativeFilter(StreamFilter):
             return [event]
         try:
             body = orjson.loads(event.data)
-            if _is_plain(body) and not self._thinks:
+            if _is_plain(body) and not self._reasoning_choices:
                 return [self._plain(event, body)]
             bodies = list(self._amend(body))
         except GatewayError as error:
@@ -185,9 +185,9 @@ class NativeFilter(StreamFilter):
 
     def _thoughts(self, number: int) -> list[Json]:
         """Flushes a choice's buffered inline reasoning, which ends when regular text starts."""
-        if number not in self._thinks:
+        if number not in self._reasoning_choices:
             return []
-        self._thinks.remove(number)
+        self._reasoning_choices.remove(number)
         rest = self._end((number, "thinking"))
         return [{"type": "thinking", "thinking": [_text(rest)]}] if rest else []
 
@@ -207,7 +207,7 @@ class NativeFilter(StreamFilter):
             yield from self._thoughts(number)
             yield self._piece(part, kind, key)
         elif kind == "thinking":
-            self._thinks.add(number)
+            self._reasoning_choices.add(number)
             key, thoughts = (number, kind), part[kind]
             if isinstance(thoughts, str):
                 yield self._piece(part, kind, key)
@@ -279,7 +279,7 @@ class NativeFilter(StreamFilter):
             return
         number = event.get("sequence_number")
         for open_key in list(self._channels):
-            if open_key == key or kind in _LAST:
+            if open_key == key or kind in _FINAL_EVENTS:
                 rest, latest = self._end(open_key), self._latest.pop(open_key)
                 if rest:
                     latest = {**self._whole(latest), "delta": rest, "sequence_number": number}
@@ -306,7 +306,7 @@ class NativeFilter(StreamFilter):
     def _shown(self, key: _Key, channel: Channel, text: str) -> str:
         self.failure = self.failure or channel.blocked
         if text:
-            self._words.append(_word(key, text))
+            self._words.append(_to_delta(key, text))
         return text
 
     def _whole(self, data: Json) -> Json:
@@ -314,11 +314,11 @@ class NativeFilter(StreamFilter):
 
         These fields usually repeat in every chunk, so the result is cached.
         """
-        per_chunk = {name: data.pop(name) for name in _APART if name in data}
+        per_chunk = {name: data.pop(name) for name in _PER_CHUNK_FIELDS if name in data}
         names = tuple(data)
         before, after = self._frames.get(names, _NO_FRAME)
         if before != data:
-            after = show_document(data, self._visitor)
+            after = filter_document(data, self._visitor)
             self._frames[names] = data, after
         return {**after, **per_chunk}
 
@@ -352,7 +352,7 @@ def _is_plain(body: Json) -> bool:
     )
 
 
-def _unfinished(parsed: list[Event], natives: list[Native]) -> list[Event]:
+def _strip_finish_reason(parsed: list[Event], natives: list[Native]) -> list[Event]:
     """Strips the finish reason from a blocked event, so that it does not look successful."""
     if not any(isinstance(event, Finished) for event in parsed):
         return [*parsed, *natives]
@@ -370,7 +370,7 @@ def _name(body: Json, event: Native) -> bytes:
     return str(body["type"]).encode() if "type" in body else event.name
 
 
-def _word(key: _Key, text: str) -> Event:
+def _to_delta(key: _Key, text: str) -> Event:
     """Converts a text chunk to a gateway event, for metering and schema validation."""
     if key[1] == "content":
         return TextDelta(text, key[0])

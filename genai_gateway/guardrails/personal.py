@@ -121,7 +121,7 @@ PATTERNS = {
 }
 KINDS = ("card", "email", "iban", "ip", "phone", "ssn")
 
-_SIGN = re.compile(r"[0-9@]|::")
+_PREFILTER = re.compile(r"[0-9@]|::")
 
 # The beginning of a finding at the end of a text: groups of an IBAN, an address, or else the last
 # run of words and groups of digits.
@@ -135,4 +135,4 @@ _OPEN_TAIL = re.compile(
 def personal_detector(kinds: tuple[str, ...] = KINDS) -> PatternDetector:
     """Creates a detector for the given kinds of personal data."""
     names = [*kinds, *(["ipv6"] if "ip" in kinds else [])]
-    return PatternDetector([PATTERNS[name] for name in names], _SIGN, _OPEN_TAIL)
+    return PatternDetector([PATTERNS[name] for name in names], _PREFILTER, _OPEN_TAIL)

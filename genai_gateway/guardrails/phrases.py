@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from tondo.genai_gateway.guardrails.detector import Detector, Finding, without_overlaps
 
-_MOST_SPACES = 4
+_MAX_SPACES = 4
 
 
 class PhraseDetector(Detector):
@@ -16,16 +16,16 @@ class PhraseDetector(Detector):
     def __init__(self, phrases: Iterable[str]) -> None:
         words = [phrase.split() for phrase in phrases]
         self.longest = max(
-            sum(map(len, phrase)) + _MOST_SPACES * (len(phrase) - 1) for phrase in words
+            sum(map(len, phrase)) + _MAX_SPACES * (len(phrase) - 1) for phrase in words
         )
-        self._expressions = {_folded(" ".join(phrase)): _expression(phrase) for phrase in words}
-        self._beginnings = {p[:n] for p in self._expressions for n in range(len(p) + 1)}
+        self._expressions = {_normalize(" ".join(phrase)): _expression(phrase) for phrase in words}
+        self._prefixes = {p[:n] for p in self._expressions for n in range(len(p) + 1)}
         starts = sorted({_start(phrase) for phrase in self._expressions})
         self._starts = re.compile("|".join(starts), re.IGNORECASE)
 
     def find(self, text: str) -> list[Finding]:
         # A search for substrings quickly excludes most phrases.
-        folded = _folded(text)
+        folded = _normalize(text)
         likely = [each for phrase, each in self._expressions.items() if phrase in folded]
         matches = [match for expression in likely for match in expression.finditer(text)]
         return without_overlaps([Finding("PHRASE", *match.span()) for match in matches])
@@ -33,14 +33,14 @@ class PhraseDetector(Detector):
     def open_from(self, text: str) -> int:
         # A complete phrase at the end counts too: it may be part of a longer word.
         start = max(0, len(text) - self.longest - 1)
-        open_ = (n for n in range(start, len(text)) if _folded(text[n:]) in self._beginnings)
+        open_ = (n for n in range(start, len(text)) if _normalize(text[n:]) in self._prefixes)
         return next(open_, len(text))
 
     def is_innocent(self, text: str) -> bool:
         return self._starts.search(text) is None
 
 
-def _folded(text: str) -> str:
+def _normalize(text: str) -> str:
     """Case-folds a string and collapses its whitespace."""
     # Only the Turkish İ folds into two characters; regular expressions match it as an i.
     return " ".join(text.casefold().replace("i\u0307", "i").split())
@@ -58,5 +58,5 @@ def _expression(words: list[str]) -> re.Pattern[str]:
     first, last = words[0][0], words[-1][-1]
     before = r"(?<![A-Za-z0-9])" if first.isascii() and first.isalnum() else ""
     after = r"(?![A-Za-z0-9])" if last.isascii() and last.isalnum() else ""
-    phrase = rf"\s{{1,{_MOST_SPACES}}}".join(map(re.escape, words))
+    phrase = rf"\s{{1,{_MAX_SPACES}}}".join(map(re.escape, words))
     return re.compile(f"{before}{phrase}{after}", re.IGNORECASE)

@@ -28,7 +28,7 @@ class Vault:
         self._longest = 0
 
     @classmethod
-    def apart_from(cls, text: str) -> Vault:
+    def for_text(cls, text: str) -> Vault:
         """Creates a vault whose placeholders do not collide with anything in ``text``."""
         mark, number = MARK, 1
         while mark in text:
@@ -60,13 +60,13 @@ class Vault:
         """Replaces placeholders with their values. Unknown placeholders are left unchanged."""
         if self._mark not in text or not self._values:
             return text
-        return self._known().sub(lambda m: self._values[m[0]], text)
+        return self._pattern().sub(lambda m: self._values[m[0]], text)
 
     def restore_json(self, text: str) -> str:
         """Replaces placeholders in a JSON string with their escaped values."""
         if self._mark not in text or not self._values:
             return text
-        return self._known().sub(lambda m: orjson.dumps(self._values[m[0]]).decode()[1:-1], text)
+        return self._pattern().sub(lambda m: orjson.dumps(self._values[m[0]]).decode()[1:-1], text)
 
     def open_from(self, text: str) -> int:
         """Returns the index where a partial placeholder may start, or ``len(text)``."""
@@ -82,7 +82,7 @@ class Vault:
         """Returns the (placeholder, value) pairs, for use in cache keys."""
         return tuple(self._values.items())
 
-    def _known(self) -> re.Pattern[str]:
+    def _pattern(self) -> re.Pattern[str]:
         """Returns a regex that matches this vault's placeholders unless a digit follows."""
         if self._expression is None:
             names = sorted(self._values, key=len, reverse=True)

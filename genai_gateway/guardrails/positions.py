@@ -34,7 +34,7 @@ JsonChange = Callable[[str], str]
 _T = TypeVar("_T")
 _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
 # The number of trailing characters retained to detect findings that span two text parts.
-LONGEST_FINDING = 4_096
+MAX_FINDING_LENGTH = 4_096
 # Formats that providers need unchanged; anything else is scanned as text. The shortest images have
 # more bytes than the longest numbers that can be personal data.
 _BYTES = re.compile(r"[A-Za-z0-9+/=_-]{36,}")
@@ -72,7 +72,7 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
         visitor.name(request.tool_choice.name, "tool_choice")
     visited = {
         "messages": tuple(
-            _message(message, f"{_place(message)}[{n}]", visitor)
+            _message(message, f"{_path_prefix(message)}[{n}]", visitor)
             for n, message in enumerate(request.messages)
         ),
         "tools": tuple(_tool(tool, f"tools[{n}]", visitor) for n, tool in enumerate(request.tools)),
@@ -83,7 +83,7 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
         "metadata": _extra(request.metadata, "metadata", visitor),
         "extra": _extra(request.extra, "request", visitor),
     }
-    return _changed(request, visited)
+    return _replace_if_changed(request, visited)
 
 
 def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
@@ -111,10 +111,10 @@ def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
         )
         for n, choice in enumerate(answer.choices)
     )
-    return _changed(answer, {"choices": choices})
+    return _replace_if_changed(answer, {"choices": choices})
 
 
-def _changed(value: _T, fields: dict[str, Any]) -> _T:
+def _replace_if_changed(value: _T, fields: dict[str, Any]) -> _T:
     """Replaces dataclass fields, skipping the slow copy if nothing changes."""
     new = {name: field for name, field in fields.items() if field != getattr(value, name)}
     return replace(value, **new) if new else value  # type: ignore[type-var]
@@ -165,7 +165,7 @@ def _repeats_keys(text: str) -> bool:
     return repeated
 
 
-def _place(message: Message) -> str:
+def _path_prefix(message: Message) -> str:
     """Returns a message's path prefix: ``instructions`` or ``messages``."""
     return "instructions" if message.role in ("system", "developer") else "messages"
 
@@ -184,7 +184,7 @@ def _parts(parts: tuple[Part, ...], path: str, visitor: Visitor) -> tuple[Part, 
             continue
         if before:
             visitor.seam(before, part.text, path)
-        before = (before + part.text)[-LONGEST_FINDING:]
+        before = (before + part.text)[-MAX_FINDING_LENGTH:]
     return changed
 
 
@@ -194,7 +194,7 @@ def _part(part: Part, path: str, visitor: Visitor) -> Part:
         text = visitor.text(part.text, f"{path}.text")
         return part if text == part.text and extra is part.extra else Text(text, extra)
     if isinstance(part, ToolCall):
-        change = _at(visitor, f"{path}.tool.arguments")
+        change = _bind_path(visitor, f"{path}.tool.arguments")
         return ToolCall(
             visitor.name(part.id, f"{path}.tool.id"),
             visitor.name(part.name, f"{path}.tool.name"),
@@ -210,22 +210,24 @@ def _part(part: Part, path: str, visitor: Visitor) -> Part:
         return replace(part, text=visitor.text(part.text, f"{path}.reasoning"))
     if isinstance(part, Refusal):
         return Refusal(visitor.text(part.text, f"{path}.refusal"))
-    return _unread(part, path, visitor)
+    return _visit_unscannable(part, path, visitor)
 
 
-def _unread(part: Media | Opaque, path: str, visitor: Visitor) -> Part:
+def _visit_unscannable(part: Media | Opaque, path: str, visitor: Visitor) -> Part:
     if isinstance(part, Media):
         data = part.data
         visitor.unread(part.kind, path)
         return replace(
             part,
-            url=_named(_URL.fullmatch, part.url, f"{path}.url", visitor),
-            media_type=_named(_MEDIA_TYPE.fullmatch, part.media_type, f"{path}.type", visitor),
+            url=_visit_name_or_text(_URL.fullmatch, part.url, f"{path}.url", visitor),
+            media_type=_visit_name_or_text(
+                _MEDIA_TYPE.fullmatch, part.media_type, f"{path}.type", visitor
+            ),
             data=data if not data or _BYTES.fullmatch(data) else visitor.text(data, path),
             extra=_extra(part.extra, path, visitor),
         )
     visitor.unread(str(part.data.get("type", "part")), path)
-    change = _at(visitor, path)
+    change = _bind_path(visitor, path)
     return replace(part, data=walk_json(part.data, lambda t: t if is_media_url(t) else change(t)))
 
 
@@ -234,7 +236,9 @@ def is_media_url(text: str) -> bool:
     return text.startswith("data:") and _MEDIA_URL.fullmatch(text) is not None
 
 
-def _named(has_form: Callable[[str], object], value: str, path: str, visitor: Visitor) -> str:
+def _visit_name_or_text(
+    has_form: Callable[[str], object], value: str, path: str, visitor: Visitor
+) -> str:
     """Visits a value as an identifier if it has the expected format, otherwise as free text."""
     if not value:
         return value
@@ -249,7 +253,7 @@ def _effort(effort: str | None, visitor: Visitor) -> str | None:
 
 
 def _tool(tool: Tool | Opaque, path: str, visitor: Visitor) -> Tool | Opaque:
-    change = _at(visitor, path)
+    change = _bind_path(visitor, path)
     if isinstance(tool, Opaque):
         return replace(tool, data=walk_json(tool.data, change))
     visitor.name(tool.name, f"{path}.name")
@@ -271,8 +275,8 @@ def _output(output: OutputFormat | None, visitor: Visitor) -> OutputFormat | Non
 
 
 def _extra(extra: Extra, path: str, visitor: Visitor) -> Extra:
-    return walk_json(dict(extra), _at(visitor, f"{path}.extra")) if extra else extra
+    return walk_json(dict(extra), _bind_path(visitor, f"{path}.extra")) if extra else extra
 
 
-def _at(visitor: Visitor, path: str) -> JsonChange:
+def _bind_path(visitor: Visitor, path: str) -> JsonChange:
     return lambda text: visitor.text(text, path)

@@ -9,15 +9,15 @@ from tondo.genai_gateway.errors import Blocked
 from tondo.genai_gateway.guardrails.detector import (
     Detector,
     Finding,
-    find_in,
-    places_in,
-    plain,
+    normalize_text,
+    original_offsets,
+    run_detectors,
 )
 
 # Three characters, each written as an escape.
 _CONTEXT = 18
 Replace = Callable[[Finding, str], str]
-_HALF_ESCAPE = re.compile(r"\\(?:u[0-9A-Fa-f]{0,3})?\Z")
+_PARTIAL_ESCAPE = re.compile(r"\\(?:u[0-9A-Fa-f]{0,3})?\Z")
 
 
 class Scanner:
@@ -43,28 +43,28 @@ class Scanner:
             return ""
         self._held += text
         window = self._before + self._held
-        if _is_innocent(window, self._detectors):
+        if _is_clean(window, self._detectors):
             output, self._held, self._before = self._held, "", window[-_CONTEXT:]
             return output
-        return self._shown(_cut(self._held, self._detectors))
+        return self._release(_safe_prefix_length(self._held, self._detectors))
 
     def end(self) -> str:
         """Returns the text that was held back."""
-        return self._shown(len(self._held))
+        return self._release(len(self._held))
 
-    def _shown(self, cut: int) -> str:
+    def _release(self, cut: int) -> str:
         window, skip = self._before + self._held, len(self._before)
-        findings = [f for f in find_in(self._detectors, window) if f.start >= skip]
+        findings = [f for f in run_detectors(self._detectors, window) if f.start >= skip]
         for finding in findings:
             if finding.start < cut + skip < finding.end:
                 cut = finding.start - skip
         complete = [f for f in findings if f.end <= cut + skip]
-        output = self._replaced(window[: cut + skip], complete)[skip:]
+        output = self._replace_findings(window[: cut + skip], complete)[skip:]
         self._before = window[: cut + skip][-_CONTEXT:]
         self._held = "" if self.blocked else self._held[cut:]
         return output
 
-    def _replaced(self, text: str, findings: list[Finding]) -> str:
+    def _replace_findings(self, text: str, findings: list[Finding]) -> str:
         parts, end = [], 0
         for finding in findings:
             parts.append(text[end : finding.start])
@@ -77,7 +77,7 @@ class Scanner:
         return "".join([*parts, text[end:]])
 
 
-def _is_innocent(text: str, detectors: Sequence[Detector]) -> bool:
+def _is_clean(text: str, detectors: Sequence[Detector]) -> bool:
     """Quickly checks for the common case of text with no possible findings."""
     if "\\" in text or not text.isascii():
         return False
@@ -87,10 +87,10 @@ def _is_innocent(text: str, detectors: Sequence[Detector]) -> bool:
     return True
 
 
-def _cut(text: str, detectors: Sequence[Detector]) -> int:
+def _safe_prefix_length(text: str, detectors: Sequence[Detector]) -> int:
     """Returns the length of the prefix that later text cannot turn into a finding."""
-    half = _HALF_ESCAPE.search(text)
+    half = _PARTIAL_ESCAPE.search(text)
     text = text[: half.start()] if half else text
-    normalized = plain(text)
+    normalized = normalize_text(text)
     open_from = min((d.open_from(normalized) for d in detectors), default=len(normalized))
-    return open_from if normalized is text else places_in(text)[open_from]
+    return open_from if normalized is text else original_offsets(text)[open_from]

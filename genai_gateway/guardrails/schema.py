@@ -18,11 +18,11 @@ from tondo.genai_gateway.events import Event, Finished, TextDelta
 
 _HINT = "Retry, relax the schema, or use a model that follows schemas."
 # Keywords that cannot be checked if a schema names properties by patterns.
-_OTHERS = ("patternProperties", "additionalProperties")
+_PATTERN_KEYWORDS = ("patternProperties", "additionalProperties")
 
 
 # The maximum number of references that are followed per answer; each level may double them.
-_MOST_FOLLOWED = 10_000
+_MAX_REFERENCES = 10_000
 
 
 class _Steps(threading.local):
@@ -32,7 +32,7 @@ class _Steps(threading.local):
 _steps = _Steps()
 
 
-def _bounded(keyword: str) -> Any:
+def _limit_references(keyword: str) -> Any:
     """Wraps a reference keyword's validator to limit the number of references followed."""
     follow = Draft202012Validator.VALIDATORS[keyword]
 
@@ -48,7 +48,8 @@ def _bounded(keyword: str) -> Any:
 
 
 _Validator = validators.extend(
-    Draft202012Validator, {keyword: _bounded(keyword) for keyword in ("$ref", "$dynamicRef")}
+    Draft202012Validator,
+    {keyword: _limit_references(keyword) for keyword in ("$ref", "$dynamicRef")},
 )
 
 
@@ -101,7 +102,7 @@ class SchemaCheck:
         return True
 
     def _check(self, text: str) -> None:
-        _steps.left = _MOST_FOLLOWED
+        _steps.left = _MAX_REFERENCES
         try:
             self._validator.validate(orjson.loads(text))
         except orjson.JSONDecodeError:
@@ -126,7 +127,10 @@ def without_patterns(schema: Any) -> Any:
         return [without_patterns(item) for item in schema]
     if not isinstance(schema, dict):
         return schema
-    excluded = {"unevaluatedProperties", *(_OTHERS if "patternProperties" in schema else ())}
+    excluded = {
+        "unevaluatedProperties",
+        *(_PATTERN_KEYWORDS if "patternProperties" in schema else ()),
+    }
     # A property may be called "pattern" too, but then its value is a schema, not a string.
     return {
         name: without_patterns(value)

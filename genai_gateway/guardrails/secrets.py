@@ -49,19 +49,19 @@ def _is_random(text: str) -> bool:
     return _RANDOM.search(text) is not None
 
 
-_PROOFS = {"OPENAI_KEY": _is_random}
+_VALIDATORS = {"OPENAI_KEY": _is_random}
 
 # A secret is one word; only a private key's first line has spaces.
 _OPEN_TAIL = re.compile(r"(?:-----BEGIN[A-Z0-9 \-]*|\S+)\Z")
 
 
 _NAMES = sorted({mark for _, mark, _ in _MARKS})
-_SIGN = re.compile("|".join(map(re.escape, _NAMES)))
-_BEGINNINGS = {mark[:n] for mark in _NAMES for n in range(1, len(mark))}
-_BEGUN = re.compile(rf"(?:{'|'.join(map(re.escape, sorted(_BEGINNINGS)))})\Z")
+_ANY_MARK = re.compile("|".join(map(re.escape, _NAMES)))
+_MARK_PREFIXES = {mark[:n] for mark in _NAMES for n in range(1, len(mark))}
+_PARTIAL_MARK = re.compile(rf"(?:{'|'.join(map(re.escape, sorted(_MARK_PREFIXES)))})\Z")
 # Every mark has one of these characters, after letters only. A text without them can at most end
 # with the beginning of a mark.
-_TELLING = re.compile(r"[AJS_:\-]")
+_MARK_CHARACTERS = re.compile(r"[AJS_:\-]")
 _ALNUM = string.ascii_letters + string.digits
 
 
@@ -75,23 +75,23 @@ class SecretsDetector(PatternDetector):
     def open_from(self, text: str) -> int:
         start = super().open_from(text)
         tail = text[start:]
-        begun = _BEGUN.search(tail) is not None
-        return start if begun or _SIGN.search(tail) else len(text)
+        begun = _PARTIAL_MARK.search(tail) is not None
+        return start if begun or _ANY_MARK.search(tail) else len(text)
 
     def is_innocent(self, text: str) -> bool:
-        if _TELLING.search(text):
+        if _MARK_CHARACTERS.search(text):
             return False
-        return text[len(text.rstrip(_ALNUM)) :] not in _BEGINNINGS
+        return text[len(text.rstrip(_ALNUM)) :] not in _MARK_PREFIXES
 
 
-def _compiled(mark: str, expression: str) -> re.Pattern[str]:
+def _compile(mark: str, expression: str) -> re.Pattern[str]:
     return re.compile((_NOT_BEFORE if mark[0] not in "-:" else "") + expression)
 
 
 def secrets_detector() -> SecretsDetector:
     """A detector for secrets."""
     patterns = [
-        Pattern(kind, _compiled(mark, expression), mark, _PROOFS.get(kind))
+        Pattern(kind, _compile(mark, expression), mark, _VALIDATORS.get(kind))
         for kind, mark, expression in _MARKS
     ]
     return SecretsDetector(patterns, None, _OPEN_TAIL)

@@ -12,7 +12,12 @@ from typing import Any
 
 from tondo.genai_gateway.errors import Blocked, GatewayError
 from tondo.genai_gateway.events import Event
-from tondo.genai_gateway.guardrails.detector import Detector, Finding, find_in, replace_found
+from tondo.genai_gateway.guardrails.detector import (
+    Detector,
+    Finding,
+    replace_findings,
+    run_detectors,
+)
 from tondo.genai_gateway.guardrails.entities import EntityDetector
 from tondo.genai_gateway.guardrails.injection import injection_score
 from tondo.genai_gateway.guardrails.personal import personal_detector
@@ -23,7 +28,7 @@ from tondo.genai_gateway.guardrails.positions import Visitor
 from tondo.genai_gateway.guardrails.scanning import Replace, Scanner
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.secrets import secrets_detector
-from tondo.genai_gateway.guardrails.topics import TopicJudge
+from tondo.genai_gateway.guardrails.topics import TopicClassifier
 
 _HINTS = {
     "pii": "Remove personal data from the request.",
@@ -35,17 +40,17 @@ _HINTS = {
 }
 # The fields that whole-text steps scan. Prompts and retrieval can bring injections into the
 # instructions too. Topics are allowed there, because operators may have to mention them.
-_SCANNED = {
+_SCANNED_FIELDS = {
     "injection": ("messages", "input", "instructions"),
     "topics": ("messages", "input"),
 }
 # Shorter texts are not cached: scanning them is fast, and caching them would waste memory.
-_SHORT = 512
+_MIN_CACHED_LENGTH = 512
 
 Find = Callable[[str], list[Finding]]
 
 
-class Remembered:
+class FindingCache:
     """Caches the findings in each text, because every turn sends the whole conversation again.
 
     It stores digests, never the text. Strings shorter than ``min_length`` are not cached. Two
@@ -54,14 +59,14 @@ class Remembered:
 
     def __init__(self, find: Find, most: int = 4_096, min_length: int = 0) -> None:
         self._find = find
-        self._least = min_length
-        self._most = most
+        self._min_length = min_length
+        self._max_entries = most
         self._findings: OrderedDict[bytes, list[Finding]] = OrderedDict()
         self._lock = threading.Lock()
 
     def __call__(self, text: str) -> list[Finding]:
         """Returns the findings in ``text``, from the cache if possible."""
-        if len(text) < self._least:
+        if len(text) < self._min_length:
             return self._find(text)
         digest = blake2b(text.encode("utf-8", "surrogatepass"), digest_size=16).digest()
         with self._lock:
@@ -71,7 +76,7 @@ class Remembered:
         findings = self._find(text)
         with self._lock:
             self._findings[digest] = findings
-            if len(self._findings) > self._most:
+            if len(self._findings) > self._max_entries:
                 self._findings.popitem(last=False)
         return findings
 
@@ -88,14 +93,16 @@ class ReadyStep:
     def of(cls, step: Step) -> ReadyStep:
         """Prepares a step."""
         if step.kind == "topics":
-            topic_of = TopicJudge(step.topics, step.threshold, step.minilm_folder)
-            return cls(step, Remembered(partial(_judge, topic_of)))
+            topic_of = TopicClassifier(step.topics, step.threshold, step.minilm_folder)
+            return cls(step, FindingCache(partial(_classify, topic_of)))
         if step.kind == "injection":
-            judge = partial(_judge, partial(_injection, threshold=step.threshold))
-            return cls(step, Remembered(judge, min_length=_SHORT))
+            judge = partial(_classify, partial(_injection, threshold=step.threshold))
+            return cls(step, FindingCache(judge, min_length=_MIN_CACHED_LENGTH))
         detector = _detector(step)
-        min_length = 0 if step.kind == "entities" else _SHORT
-        return cls(step, Remembered(partial(find_in, (detector,)), min_length=min_length), detector)
+        min_length = 0 if step.kind == "entities" else _MIN_CACHED_LENGTH
+        return cls(
+            step, FindingCache(partial(run_detectors, (detector,)), min_length=min_length), detector
+        )
 
     @property
     def slow(self) -> bool:
@@ -103,7 +110,7 @@ class ReadyStep:
         return self.step.kind in ("entities", "topics")
 
     @property
-    def proves(self) -> bool:
+    def is_conclusive(self) -> bool:
         """Whether the step's findings are reliable regardless of context.
 
         Only such findings are blocked in IDs and across message parts, where an apparent person
@@ -112,7 +119,7 @@ class ReadyStep:
         return self.detector is not None and self.step.acts and self.step.kind != "entities"
 
 
-def _judge(kind_of: Callable[[str], str], text: str) -> list[Finding]:
+def _classify(kind_of: Callable[[str], str], text: str) -> list[Finding]:
     """Returns a finding that spans the whole text if ``kind_of`` assigns it a kind."""
     kind = kind_of(text)
     return [Finding(kind, 0, len(text))] if kind else []
@@ -177,23 +184,23 @@ class InputVisitor(Visitor):
         self._report.texts += 1
         self._report.characters += len(text)
         for ready in self._guard.input:
-            if ready.detector is not None or place.startswith(_SCANNED[ready.step.kind]):
+            if ready.detector is not None or place.startswith(_SCANNED_FIELDS[ready.step.kind]):
                 text = self._apply(ready, text, place)
         return text
 
     def name(self, text: str, place: str) -> str:
         for ready in self._guard.input:
-            if ready.detector is not None and ready.proves:
-                self._refuse_any(ready.step, find_in((ready.detector,), text), place)
+            if ready.detector is not None and ready.is_conclusive:
+                self._refuse_any(ready.step, run_detectors((ready.detector,), text), place)
         return text
 
     def seam(self, before: str, after: str, place: str) -> None:
         for ready in self._guard.input:
-            if ready.detector is None or not ready.proves:
+            if ready.detector is None or not ready.is_conclusive:
                 continue
             longest = ready.detector.longest
             window, edge = before[-longest:] + after[:longest], len(before[-longest:])
-            across = [f for f in find_in((ready.detector,), window) if f.start < edge < f.end]
+            across = [f for f in run_detectors((ready.detector,), window) if f.start < edge < f.end]
             self._refuse_any(ready.step, across, f"{place}, across two parts")
 
     def unread(self, what: str, place: str) -> None:
@@ -215,7 +222,7 @@ class InputVisitor(Visitor):
             raise _refusal(self._guard.policy, step, findings[0].kind, path)
         if step.action == "flag":
             return text
-        return replace_found(text, findings, lambda f, value: self._vault.hide(f.kind, value))
+        return replace_findings(text, findings, lambda f, value: self._vault.hide(f.kind, value))
 
     def _refuse_any(self, step: Step, findings: Iterable[Finding], path: str) -> None:
         for finding in findings:
@@ -237,7 +244,7 @@ class OutputVisitor(Visitor):
 
     def text(self, text: str, place: str) -> str:
         for detector, replace in self._steps:
-            text = replace_found(text, find_in((detector,), text), replace)
+            text = replace_findings(text, run_detectors((detector,), text), replace)
         return self._vault.restore(text)
 
     def name(self, text: str, place: str) -> str:
@@ -294,13 +301,13 @@ class Channel:
 
     def feed(self, text: str) -> str:
         """Adds text, and returns what may be sent now."""
-        return self._filtered(text, ending=False)
+        return self._filter(text, ending=False)
 
     def end(self) -> str:
         """Returns the text that was held back."""
-        return self._filtered("", ending=True)
+        return self._filter("", ending=True)
 
-    def _filtered(self, text: str, ending: bool) -> str:
+    def _filter(self, text: str, ending: bool) -> str:
         for scanner in self._scanners:
             text = scanner.feed(text) + (scanner.end() if ending else "")
             if scanner.blocked is not None:

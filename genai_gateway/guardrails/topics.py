@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 DEFAULT_THRESHOLD = 0.35
-_PIECE = 800
+_CHUNK_CHARS = 800
 """The chunk size in characters. The model reads only 256 tokens at a time."""
 
 
-class TopicJudge:
+class TopicClassifier:
     """Names the topic with the most similar example, if its similarity reaches the threshold."""
 
     def __init__(
@@ -32,7 +32,7 @@ class TopicJudge:
     def __call__(self, text: str) -> str:
         """Returns the closest topic, or an empty string if none reaches the threshold."""
         best, closest = self._threshold, ""
-        for piece in _pieces(text):
+        for piece in _chunks(text):
             vector = self._model.embed(self._model.tokens(piece))
             for topic, example in self._examples:
                 similarity = float(vector @ example)
@@ -41,7 +41,7 @@ class TopicJudge:
         return closest
 
 
-def _pieces(text: str) -> Iterator[str]:
+def _chunks(text: str) -> Iterator[str]:
     """Splits text into overlapping chunks, so that long input is scanned in full."""
-    for start in range(0, max(len(text) - _PIECE // 4, 1), _PIECE * 3 // 4):
-        yield text[start : start + _PIECE]
+    for start in range(0, max(len(text) - _CHUNK_CHARS // 4, 1), _CHUNK_CHARS * 3 // 4):
+        yield text[start : start + _CHUNK_CHARS]

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget, Unavailable
-from tondo.genai_gateway.money.ledger import Ask, Batch, Grant, Ledger, Line, Meter, Unit
+from tondo.genai_gateway.money.ledger import Batch, BlockRequest, Grant, Ledger, Line, Meter, Unit
 
 _REPORT_S = 0.05
 _IDLE = 2 * SECOND
@@ -62,7 +62,7 @@ class Allowance:
         now = self._clock.now()
         held = [(meter, meter.window(now), need) for meter, need in needs.items()]
         # Other requests may use up the grant while this one waits; then it asks again.
-        while (blocks := self._covering(held)) is None:
+        while (blocks := self._find_blocks(held)) is None:
             async with self._refilling:
                 await self._refill(held, now)
         for block, (_, _, need) in zip(blocks, held, strict=True):
@@ -116,7 +116,7 @@ class Allowance:
             block.used = -_IDLE
         await self.flush()
 
-    def _covering(self, held: list[tuple[Meter, int, int]]) -> list[_Block] | None:
+    def _find_blocks(self, held: list[tuple[Meter, int, int]]) -> list[_Block] | None:
         """Returns the blocks that cover the amounts, or None if any block is insufficient."""
         blocks = []
         for meter, window, need in held:
@@ -133,21 +133,21 @@ class Allowance:
             if self._block(meter, window).lacks(need)
         ]
         requests = [
-            Ask(meter, window, shortfall, max(shortfall, _want(meter, need)))
+            BlockRequest(meter, window, shortfall, max(shortfall, _block_size(meter, need)))
             for meter, window, need in lacking
             for shortfall in [need - self._block(meter, window).left]
         ]
         if not requests:
             return
         # If the client disconnects meanwhile, what the ledger granted is kept.
-        grants = await asyncio.shield(self._granted(requests, now))
+        grants = await asyncio.shield(self._request_grants(requests, now))
         if grants is None:
             raise Unavailable("the ledger cannot be reached", "Try again shortly.")
         for (meter, window, need), grant in zip(lacking, grants, strict=True):
             if not grant.amount:
                 raise refusal(meter, need, self._block(meter, window).left + grant.left, now)
 
-    async def _granted(self, requests: list[Ask], now: int) -> list[Grant] | None:
+    async def _request_grants(self, requests: list[BlockRequest], now: int) -> list[Grant] | None:
         """Requests grants and adds them to the blocks. Returns None if the ledger is down."""
         try:
             grants = await self._ledger.grant(self._replica, requests)
@@ -170,14 +170,14 @@ class Allowance:
 
     def _batch(self) -> Batch | None:
         now = self._clock.now()
-        returned = self._idle(now)
+        returned = self._release_idle(now)
         # Most requests finish before the next report, and need no lines.
         fresh = {request: _lines(held) for request, held in self._opened.items()}
         quiet = now - self._reported < _HEARTBEAT or not self._blocks
         if quiet and not (self._spent or returned or fresh or self._closed):
             return None
         self._number += 1
-        overspend = self._owed()
+        overspend = self._take_overspend()
         spent = [Line(*key, amount) for key, amount in self._spent.items()]
         batch = Batch(self._number, spent, returned, fresh, self._closed, overspend)
         self._spent, self._closed = Counter(), []
@@ -185,7 +185,7 @@ class Allowance:
         self._opened = {}
         return batch
 
-    def _owed(self) -> list[Line]:
+    def _take_overspend(self) -> list[Line]:
         """Returns the spending that no block covered, and removes it from the block totals."""
         owed: list[Line] = []
         for key, block in self._blocks.items():
@@ -195,7 +195,7 @@ class Allowance:
                 block.left = 0
         return owed
 
-    def _idle(self, now: int) -> list[Line]:
+    def _release_idle(self, now: int) -> list[Line]:
         """Empties idle blocks and returns their unused amounts."""
         returned: list[Line] = []
         for key, block in list(self._blocks.items()):
@@ -229,7 +229,7 @@ def refusal(meter: Meter, need: int, left: int, now: int) -> GatewayError:
     )
 
 
-def _want(meter: Meter, need: int) -> int:
+def _block_size(meter: Meter, need: int) -> int:
     """Returns the next block size: enough for several requests, but a fraction of the limit."""
     if meter.unit == "usd":
         return max(need, min(meter.limit // 50, 16 * need))

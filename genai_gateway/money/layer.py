@@ -31,17 +31,17 @@ from tondo.genai_gateway.keys import Caller, Limits, ProjectLimits
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Meter, Unit
 from tondo.genai_gateway.money.prices import USD, Price
-from tondo.genai_gateway.money.tokens import estimated_tokens, most_tokens, text_of
+from tondo.genai_gateway.money.tokens import estimated_tokens, max_input_tokens, text_of
 from tondo.genai_gateway.upstreams.routing import Route, Target
 
 PriceOf = Callable[[str, str], Price | None]
 """The price of a provider's model; None if it is unknown."""
 _T = TypeVar("_T")
 _Computed = TypeVar("_Computed", EmbeddingAnswer, RerankAnswer)
-_NO_LIMITS, EACH = ProjectLimits(), "*"
+_NO_LIMITS, ANY_PROJECT = ProjectLimits(), "*"
 """The ``*`` entry holds the default limits for projects that set none."""
 _BYTES_PER_TOKEN = 4
-_NOTHING: Mapping[Unit, int] = {"usd": 0, "requests": 0, "tokens": 0}
+_NO_SPEND: Mapping[Unit, int] = {"usd": 0, "requests": 0, "tokens": 0}
 
 
 def charge_id(caller: Caller, request_id: str) -> str:
@@ -52,7 +52,7 @@ def charge_id(caller: Caller, request_id: str) -> str:
     return f"{caller.project}/{caller.key}/{request_id}"
 
 
-class Metered:
+class MeteringLayer:
     """Applies the limits of the key, the project and the user to every exchange."""
 
     def __init__(
@@ -78,14 +78,14 @@ class Metered:
             try:
                 exchange.request = await exchange.complete()
             finally:
-                self._allowance.settle(reservation, _NOTHING)
+                self._allowance.settle(reservation, _NO_SPEND)
             needs = self._needs_of(exchange)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs))
         reply = await bill.charge_failures(self._inner(exchange))
         if isinstance(reply, Answer):
             bill.settle_answer(reply.usage, _length(reply))
             return reply
-        return _billed(reply, bill)
+        return _meter_stream(reply, bill)
 
     async def embed(
         self,
@@ -134,7 +134,7 @@ class Metered:
     def _meters_of(self, caller: Caller) -> tuple[Meter, ...]:
         meters = self._meters.get(caller)
         if meters is None:
-            defaults = self._projects.get(EACH, _NO_LIMITS)
+            defaults = self._projects.get(ANY_PROJECT, _NO_LIMITS)
             project = self._projects.get(caller.project, defaults)
             limited = _meters(f"key {caller.key}", caller.limits)
             limited += _meters(f"project {caller.project}", project)
@@ -149,8 +149,8 @@ class Metered:
     ) -> dict[Meter, int]:
         if not meters:
             return {}
-        max_input = most_tokens(request, _window(route))
-        max_output = _most_written(request)
+        max_input = max_input_tokens(request, _window(route))
+        max_output = _max_output_tokens(request)
         amounts: dict[Unit, int] = {"requests": 1, "tokens": max_input + max_output, "usd": 0}
         if any(meter.unit == "usd" for meter in meters):
             amounts["usd"] = max(price.most(max_input, max_output) for price in self._prices(route))
@@ -176,7 +176,7 @@ class _Bill:
 
     def __init__(
         self,
-        metered: Metered,
+        metered: MeteringLayer,
         exchange: Exchange,
         reservation: Reservation,
         embedding: EmbeddingRequest | None = None,
@@ -196,7 +196,7 @@ class _Bill:
             return await reply
         except asyncio.CancelledError:
             # The client disconnected during the call: the model may have answered in full.
-            self._settle_at_most()
+            self._settle_maximum()
             raise
         except BaseException:
             self._settle_failed()
@@ -228,7 +228,7 @@ class _Bill:
         """
         exchange, min_output = self._exchange, -(-characters // _BYTES_PER_TOKEN)
         if exchange.request.max_tokens:
-            min_output = min(min_output, _most_written(exchange.request))
+            min_output = min(min_output, _max_output_tokens(exchange.request))
         if usage is None or not usage.total:
             exchange.estimated, usage = True, Usage(estimated_tokens(self._request), min_output)
         elif usage.output < min_output and (early or usage.output <= 1):
@@ -249,18 +249,18 @@ class _Bill:
         else:
             self.settle_answer(exchange.usage, 0)
 
-    def _settle_at_most(self) -> None:
+    def _settle_maximum(self) -> None:
         """Charges the whole reservation, if any target was called."""
         exchange, request = self._exchange, self._request
         if not exchange.attempts:
             self._settle(Usage())
             return
         exchange.served, exchange.estimated = exchange.served or exchange.route.targets[0], True
-        max_input = most_tokens(request, _window(exchange.route))
-        self._settle(Usage(max_input, _most_written(request)))
+        max_input = max_input_tokens(request, _window(exchange.route))
+        self._settle(Usage(max_input, _max_output_tokens(request)))
 
 
-async def _billed(stream: Stream, bill: _Bill) -> Stream:
+async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
     """Forwards a stream and charges for its output when it ends, even on failure."""
     usage: Usage | None = None
     characters, early = 0, False
@@ -287,7 +287,7 @@ def _window(route: Route) -> int:
     return max(windows) if all(windows) else 0
 
 
-def _most_written(request: ChatRequest | EmbeddingRequest) -> int:
+def _max_output_tokens(request: ChatRequest | EmbeddingRequest) -> int:
     return (request.max_tokens or 0) * request.choices if isinstance(request, ChatRequest) else 0
 
 

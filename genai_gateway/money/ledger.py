@@ -26,7 +26,7 @@ _DAY = 86_400 * SECOND
 
 
 @lru_cache(maxsize=64)
-def _month_of(day: int) -> int:
+def _month_start(day: int) -> int:
     """Returns the start of the month (UTC µs) that contains a day, counted from 1970."""
     moment = datetime.fromtimestamp(day * 86_400, UTC)
     return round(datetime(moment.year, moment.month, 1, tzinfo=UTC).timestamp()) * SECOND
@@ -44,7 +44,7 @@ class Meter:
         """The start of the window that contains a time (UTC µs)."""
         if self.unit != "usd":
             return now - now % MINUTE
-        return _month_of(now // _DAY)
+        return _month_start(now // _DAY)
 
     def window_end(self, now: int) -> int:
         """Returns the end of the window that contains ``now`` (UTC µs)."""
@@ -55,7 +55,7 @@ class Meter:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class BlockRequest:
     """A request for a block of at least ``need``, preferably ``want``."""
 
     meter: Meter
@@ -113,7 +113,7 @@ class Balance:
 class Ledger(Protocol):
     """Grants blocks and records what was spent."""
 
-    async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
+    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         """One grant for each request, in order."""
         ...
 

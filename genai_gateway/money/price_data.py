@@ -41,11 +41,13 @@ class PriceTable:
         key = provider, model
         if key not in self._by_model:
             price = self._prices.get(f"{provider}/{model}") or self._prices.get(provider)
-            self._by_model[key] = price or _published(self._base_urls.get(provider, ""), model)
+            self._by_model[key] = price or _published_price(
+                self._base_urls.get(provider, ""), model
+            )
         return self._by_model[key]
 
 
-def _published(base_url: str, model: str) -> Price | None:
+def _published_price(base_url: str, model: str) -> Price | None:
     """Returns a model's published price, or None if its input or output price is unknown."""
     if not base_url:
         return None

@@ -18,7 +18,7 @@ _log = logging.getLogger("tondo.gateway")
 _MILLION = 1_000_000
 _BASE = {"input", "output", "cached", "cache_written"}
 # Token types that some models price separately, mapped to the base type that includes them.
-_DEAR = {
+_SURCHARGE_BASES = {
     "cache_written_long": "cache_written",
     "audio_input": "input",
     "audio_cached": "cached",
@@ -79,7 +79,9 @@ def read_price(fields: Fields) -> Price:
         for name in fields.rest():
             _log.warning("%s has no effect, because the price is free", fields.place(name))
         return Price()
-    numbers = {name: fields.number(f"{name}_usd_per_million") for name in _BASE | _DEAR.keys()}
+    numbers = {
+        name: fields.number(f"{name}_usd_per_million") for name in _BASE | _SURCHARGE_BASES.keys()
+    }
     prices = {name: nano(value) for name, value in numbers.items() if value is not None}
     for name in ("input", "output"):
         if name not in prices:
@@ -93,7 +95,9 @@ def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Pr
     """Builds a Price from nano-dollars per token type. Missing types use their base price."""
     fresh = prices["input"]
     rates = {"cached": fresh, "cache_written": fresh, **prices}
-    extra = {name: rates[name] - rates[base] for name, base in _DEAR.items() if name in rates}
+    extra = {
+        name: rates[name] - rates[base] for name, base in _SURCHARGE_BASES.items() if name in rates
+    }
     if "audio_cached" in extra:
         # Cached audio is part of both counts.
         extra["audio_cached"] -= extra.get("audio_input", 0)

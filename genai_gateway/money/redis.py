@@ -22,7 +22,7 @@ from redis.exceptions import RedisClusterException, RedisError, ResponseError
 
 from tondo.genai_gateway.clock import Clock
 from tondo.genai_gateway.errors import ConfigurationError, Unavailable
-from tondo.genai_gateway.money.ledger import Ask, Balance, Batch, Grant, Ledger, Line
+from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger, Line
 
 _SEPARATOR = "\x1f"
 # The rules exist twice, here and in sqlite.py; one test drives both through the same races,
@@ -184,7 +184,7 @@ return answer
 
 
 @dataclass(frozen=True, slots=True)
-class RedisPlace:
+class RedisLedgerConfig:
     """A Redis server: its URL (``redis://``, ``rediss://``, ``unix://``), and a password file."""
 
     url: str
@@ -196,7 +196,7 @@ class RedisPlace:
 class RedisLedger(Ledger):
     """A ledger in Redis. Without a clock it uses Redis's time, which is the same for all nodes."""
 
-    def __init__(self, config: RedisPlace, clock: Clock | None = None) -> None:
+    def __init__(self, config: RedisLedgerConfig, clock: Clock | None = None) -> None:
         self._clock = clock
         self._place = config
         self._client = _client(redis.asyncio.Redis, config)
@@ -212,7 +212,7 @@ class RedisLedger(Ledger):
         if self._cluster is not None:
             await self._cluster.aclose()
 
-    async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
+    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         granted = await self._run("grant", replica, [_ask_fields(ask) for ask in asks])
         return [Grant(int(amount), int(left)) for amount, left in granted]
 
@@ -260,7 +260,7 @@ class RedisLedger(Ledger):
         self._is_detected = True
 
 
-def _client(kind: Any, config: RedisPlace) -> Any:
+def _client(kind: Any, config: RedisLedgerConfig) -> Any:
     try:
         file = config.password_file
         password = Path(file).read_text().strip() if file else None
@@ -284,7 +284,7 @@ def _key(account: str, unit: str, window: int) -> str:
     return _SEPARATOR.join((account, unit, str(window)))
 
 
-def _ask_fields(ask: Ask) -> list[str]:
+def _ask_fields(ask: BlockRequest) -> list[str]:
     meter = ask.meter
     key = _key(meter.account, meter.unit, ask.window)
     return [key, *map(str, (meter.limit, ask.need, ask.want))]

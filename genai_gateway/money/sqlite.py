@@ -9,12 +9,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tondo.genai_gateway.clock import MINUTE, SECOND, Clock
-from tondo.genai_gateway.money.ledger import Ask, Balance, Batch, Grant, Ledger, Line
+from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger, Line
 
 LEASE = 15 * SECOND
 
 _log = logging.getLogger("tondo.llm")
-_REMEMBERED = 10 * MINUTE
+_RETENTION = 10 * MINUTE
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS account (
     account TEXT, unit TEXT, window INTEGER, bound INTEGER NOT NULL, settled INTEGER NOT NULL,
@@ -56,7 +56,7 @@ class SqliteLedger(Ledger):
         """Closes the file."""
         self._db.close()
 
-    async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
+    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         with self._transaction() as now:
             self._see(replica, now)
             self._expire(now)
@@ -88,7 +88,7 @@ class SqliteLedger(Ledger):
         )
         return [Balance(*row) for row in rows]
 
-    def _grant(self, replica: str, request: Ask) -> Grant:
+    def _grant(self, replica: str, request: BlockRequest) -> Grant:
         meter = request.meter
         key = (meter.account, meter.unit, request.window)
         self._db.execute(
@@ -172,10 +172,10 @@ class SqliteLedger(Ledger):
         for replica in dead_replicas:
             self._abandon(replica, now)
         for table in ("closed", "abandoned"):
-            self._db.execute(f"DELETE FROM {table} WHERE at < ?", (now - _REMEMBERED,))
+            self._db.execute(f"DELETE FROM {table} WHERE at < ?", (now - _RETENTION,))
         for table in ("account", "block"):
             self._db.execute(
-                f"DELETE FROM {table} WHERE unit <> 'usd' AND window < ?", (now - _REMEMBERED,)
+                f"DELETE FROM {table} WHERE unit <> 'usd' AND window < ?", (now - _RETENTION,)
             )
 
     def _abandon(self, replica: str, now: int) -> None:
@@ -185,7 +185,7 @@ class SqliteLedger(Ledger):
         for request, *rest in rows:
             line = Line(*rest)
             amount = self._take(replica, line)
-            if self._was_done_elsewhere(request):
+            if self._is_closed(request):
                 continue
             self._settle(line, amount)
             self._db.execute(
@@ -194,7 +194,7 @@ class SqliteLedger(Ledger):
             )
         self._db.execute("DELETE FROM open WHERE replica = ?", (replica,))
 
-    def _was_done_elsewhere(self, request: str) -> bool:
+    def _is_closed(self, request: str) -> bool:
         row = self._db.execute("SELECT 1 FROM closed WHERE request = ?", (request,)).fetchone()
         return row is not None
 

@@ -36,7 +36,7 @@ _TOKENS_PER_TOOL = 64
 TOKENS_PER_MEDIUM = 6_000
 _BYTES_PER_TOKEN = 4
 _WORDS = re.compile(r"[A-Za-z ]+")
-_LETTERS_PER_TOKEN, _TOKENS_PER_SIGN = 4, 0.8
+_LETTERS_PER_TOKEN, _TOKENS_PER_SYMBOL = 4, 0.8
 # Fields in which parts of a single schema carry a file, or name one that its provider stores.
 _FILE = frozenset({"file_data", "file_id", "file_url"})
 
@@ -52,7 +52,7 @@ def text_of(part: Part) -> str:
     return ""
 
 
-def most_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int:
+def max_input_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int:
     """Returns an upper bound on input tokens: one per byte of text, plus a bound for media.
 
     ``window`` is the largest context window of the targets, 0 if it is unknown.
@@ -63,10 +63,10 @@ def most_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int
         return query * len(documents) + sum(documents)
     if isinstance(request, EmbeddingRequest):
         return sum(len(i.encode()) + 2 if isinstance(i, str) else len(i) for i in request.inputs)
-    words, media = _apart(request)
+    words, media = _split_parts(request)
     return (
         sum(len(text_of(part).encode()) + _TOKENS_PER_MESSAGE for part in words)
-        + _most_seen(media, window)
+        + _max_media_tokens(media, window)
         + _TOKENS_PER_MESSAGE * (len(request.messages) + 1)
         + sum(len(_tool_text(tool).encode()) + _TOKENS_PER_TOOL for tool in request.tools)
         + (len(orjson.dumps(dict(request.output.schema))) if request.output else 0)
@@ -84,12 +84,15 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
         return query * len(documents) + sum(documents)
     if isinstance(request, EmbeddingRequest):
         return sum(likely_tokens(i) if isinstance(i, str) else len(i) for i in request.inputs)
-    return estimated_words(request, tokenizer) + _most_seen(_apart(request)[1]) // _BYTES_PER_TOKEN
+    return (
+        estimate_text_tokens(request, tokenizer)
+        + _max_media_tokens(_split_parts(request)[1]) // _BYTES_PER_TOKEN
+    )
 
 
-def estimated_words(request: ChatRequest, tokenizer: str = "") -> int:
+def estimate_text_tokens(request: ChatRequest, tokenizer: str = "") -> int:
     """Estimates a request's text tokens, plus four tokens of overhead per message."""
-    texts = [*map(text_of, _apart(request)[0]), *map(_tool_text, request.tools)]
+    texts = [*map(text_of, _split_parts(request)[0]), *map(_tool_text, request.tools)]
     frames = 4 * len(request.messages)
     if not tokenizer:
         return sum(map(likely_tokens, texts)) + frames
@@ -122,15 +125,15 @@ def likely_tokens(text: str) -> int:
     The usual rule of four bytes per token can undercount JSON by more than half.
     """
     others = len(_WORDS.sub("", text))
-    return math.ceil((len(text) - others) / _LETTERS_PER_TOKEN + others * _TOKENS_PER_SIGN)
+    return math.ceil((len(text) - others) / _LETTERS_PER_TOKEN + others * _TOKENS_PER_SYMBOL)
 
 
-def _apart(request: ChatRequest) -> tuple[list[Part], list[Media]]:
+def _split_parts(request: ChatRequest) -> tuple[list[Part], list[Media]]:
     """Splits a request's parts into text and media."""
     words: list[Part] = []
     media: list[Media] = []
     for part in request.parts():
-        medium = _file_in(part.data) if isinstance(part, Opaque) else part
+        medium = _extract_file(part.data) if isinstance(part, Opaque) else part
         if isinstance(medium, Media):
             media.append(medium)
         else:
@@ -138,7 +141,7 @@ def _apart(request: ChatRequest) -> tuple[list[Part], list[Media]]:
     return words, media
 
 
-def _file_in(data: Json) -> Media | None:
+def _extract_file(data: Json) -> Media | None:
     """Returns the image or document in a schema-specific part, or None if it has no file."""
     source = data.get("source") or data.get("file") or data
     if not isinstance(source, dict) or _FILE.isdisjoint(source):
@@ -151,13 +154,13 @@ def _file_in(data: Json) -> Media | None:
     return Media(kind, data=file, extra={"beside": others})
 
 
-def _most_seen(media: Iterable[Media], window: int = 0) -> int:
+def _max_media_tokens(media: Iterable[Media], window: int = 0) -> int:
     """An upper bound for the tokens of all media, at most the context window."""
-    total = sum(_most_of(medium, window) for medium in media)
+    total = sum(_max_item_tokens(medium, window) for medium in media)
     return min(total, window) if window else total
 
 
-def _most_of(medium: Media, window: int) -> int:
+def _max_item_tokens(medium: Media, window: int) -> int:
     """An upper bound for one image, audio clip or document.
 
     Providers shrink images, but read documents whole: one token per four characters of base64. The

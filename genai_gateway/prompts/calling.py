@@ -32,7 +32,7 @@ from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.upstreams.connection import HttpUpstream
 from tondo.genai_gateway.upstreams.credentials import Secret
 
-_LONGEST_S = 5.0
+_TIMEOUT_S = 5.0
 _BLANK = ChatRequest("", "", ())
 _DUMMY_INPUTS = {OPENAI_RESPONSES: ("input", ".")}
 _DUMMY_MESSAGE = ("messages", [{"role": "user", "content": "."}])
@@ -59,8 +59,8 @@ class HttpFeatures:
         url = f"{self._base_url}/v1/features/{quote(service, safe='')}"
         body = orjson.dumps({"entities": dict(entities), "request": dict(request)})
         try:
-            async with asyncio.timeout(_LONGEST_S):
-                status, data = await self._ask(url, body)
+            async with asyncio.timeout(_TIMEOUT_S):
+                status, data = await self._post(url, body)
         except (UpstreamFailed, TimeoutError, orjson.JSONDecodeError) as error:
             raise _unavailable(service, type(error).__name__) from None
         if status == 400:
@@ -77,7 +77,7 @@ class HttpFeatures:
             raise _unavailable(service, "unexpected response") from None
         return values
 
-    async def _ask(self, url: str, body: bytes) -> tuple[int, Any]:
+    async def _post(self, url: str, body: bytes) -> tuple[int, Any]:
         response = await self._upstream.post(url, self._headers, body)
         try:
             return response.status, orjson.loads(await response.read())
@@ -93,7 +93,7 @@ def _unavailable(service: str, reason: str) -> Unavailable:
 
 
 @dataclass(frozen=True, slots=True)
-class Called:
+class PromptCall:
     """A request expanded from a stored prompt, with the prompt's name and version.
 
     ``complete`` returns the request with features filled in. It is None if none are missing.
@@ -111,7 +111,7 @@ class StoredPrompts:
         self._store = store
         self._features = features
 
-    def read(self, surface: Surface, body: Json, caller: Caller) -> Called:
+    def read(self, surface: Surface, body: Json, caller: Caller) -> PromptCall:
         """Reads a request that calls a prompt, without fetching features.
 
         The request's own settings take precedence over those of the prompt. Raises BadRequest,
@@ -130,14 +130,14 @@ class StoredPrompts:
             return _join(stored, _without_prompt(surface, body, stored))
 
         if lookup is None or not missing:
-            return Called(fill({}), template.label)
+            return PromptCall(fill({}), template.label)
 
         async def complete() -> ChatRequest:
             row = await self._look_up(lookup, variables)
             features = {n: row.get(ref.replace(":", "__")) for n, ref in missing.items()}
             return fill({name: value for name, value in features.items() if value is not None})
 
-        return Called(fill({}, later=missing), template.label, complete)
+        return PromptCall(fill({}, later=missing), template.label, complete)
 
     async def _look_up(self, lookup: Lookup, variables: Mapping[str, Any]) -> Mapping[str, Any]:
         if self._features is None:

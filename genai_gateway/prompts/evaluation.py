@@ -18,13 +18,13 @@ from tondo.genai_gateway.errors import BadRequest, GatewayError
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.prompts.files import write_atomically
 
-_AT_ONCE = 8
+_MAX_CONCURRENCY = 8
 _RESAMPLES = 2_000
 _NUMBER = re.compile(r"(?<![\w.-])\d+(?:\.\d+)?(?!\w)")
 # As in 7/10 or 7 out of 10.
 _OF_TEN = re.compile(r"\s*(?:/|out of)\s*10\b")
 
-Ask = Callable[[Json], Awaitable[str]]
+SendChat = Callable[[Json], Awaitable[str]]
 """Sends a chat request, and returns the text of its answer."""
 
 
@@ -43,7 +43,7 @@ _Z95 = 1.959964
 
 async def exact(case: Mapping[str, Any], answer: str) -> Grade:
     """Scores 1 if the answer equals the expected text, ignoring case and spacing."""
-    return Grade(float(_same(answer) == _same(str(case["expected"]))))
+    return Grade(float(_normalize(answer) == _normalize(str(case["expected"]))))
 
 
 async def matches(case: Mapping[str, Any], answer: str) -> Grade:
@@ -60,7 +60,7 @@ def conforms_to(schema: Json) -> Grader:
     return grade
 
 
-def judged_by(ask: Ask, model: str, rubric: str) -> Grader:
+def judged_by(ask: SendChat, model: str, rubric: str) -> Grader:
     """A grader for which another model scores the answer from 0 to 10 by a rubric.
 
     The judge receives the ``question`` and the answer as JSON data, so that it does not follow
@@ -85,7 +85,7 @@ def judged_by(ask: Ask, model: str, rubric: str) -> Grader:
     return grade
 
 
-def _same(text: str) -> str:
+def _normalize(text: str) -> str:
     return " ".join(text.split()).casefold()
 
 
@@ -102,10 +102,10 @@ async def evaluate(
     fill: Callable[[Mapping[str, Any]], Json],
     cases: Sequence[Mapping[str, Any]],
     grade: Grader,
-    ask: Ask,
+    ask: SendChat,
 ) -> list[GradedAnswer]:
     """Runs and grades every case. ``fill`` builds the request from a case's variables."""
-    semaphore = asyncio.Semaphore(_AT_ONCE)
+    semaphore = asyncio.Semaphore(_MAX_CONCURRENCY)
 
     async def run_case(case: Mapping[str, Any]) -> GradedAnswer:
         answer = ""
@@ -187,16 +187,16 @@ class RunStore:
 
     def add(self, run: EvaluationRun) -> None:
         """Stores a run atomically."""
-        path = self._place(run.prompt) / f"{run.at}-{run.version}.json"
+        path = self._prompt_folder(run.prompt) / f"{run.at}-{run.version}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(path, orjson.dumps(asdict(run)))
 
     def runs(self, prompt: str) -> list[EvaluationRun]:
         """Every run of a prompt, the oldest first."""
-        stored = (orjson.loads(p.read_bytes()) for p in self._place(prompt).glob("*.json"))
+        stored = (orjson.loads(p.read_bytes()) for p in self._prompt_folder(prompt).glob("*.json"))
         runs = [EvaluationRun(**{**data, "scores": tuple(data["scores"])}) for data in stored]
         return sorted(runs, key=lambda run: (run.at, run.version))
 
-    def _place(self, prompt: str) -> Path:
+    def _prompt_folder(self, prompt: str) -> Path:
         """Returns the folder that holds a prompt's evaluation runs."""
         return self._folder / prompt.replace("/", "@")

@@ -43,7 +43,7 @@ class PromptStore:
 
     def versions(self, name: str) -> list[int]:
         """The versions of a prompt, oldest first."""
-        return sorted(int(path.stem) for path in self._place(name).glob("*.json"))
+        return sorted(int(path.stem) for path in self._prompt_dir(name).glob("*.json"))
 
     def add(self, name: str, data: Any) -> PromptTemplate:
         """Adds a version, or returns the latest if nothing changed. Raises BadRequest."""
@@ -54,7 +54,7 @@ class PromptStore:
             last = self.get(name, versions[-1])
             if last.digest == template.digest:
                 return last
-        path = self._place(name) / f"{number}.json"
+        path = self._prompt_dir(name) / f"{number}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
         content = orjson.dumps(data, option=orjson.OPT_INDENT_2)
         # Exclusive, so that two processes cannot create the same version.
@@ -63,7 +63,7 @@ class PromptStore:
 
     def labels(self, name: str) -> dict[str, int]:
         """Returns a prompt's labels, mapped to their versions."""
-        path = self._place(name) / _LABELS
+        path = self._prompt_dir(name) / _LABELS
         return orjson.loads(path.read_bytes()) if path.exists() else {}
 
     def promote(self, name: str, version: int, label: str = PRODUCTION) -> PromptTemplate:
@@ -72,7 +72,7 @@ class PromptStore:
             hint = "Start with a letter and use lower-case letters, digits, _ . and -."
             raise BadRequest(f"{label!r} is not a valid label", hint)
         template = self.get(name, version)
-        path = self._place(name) / _LABELS
+        path = self._prompt_dir(name) / _LABELS
         write_atomically(path, orjson.dumps({**self.labels(name), label: template.version}))
         return template
 
@@ -82,34 +82,34 @@ class PromptStore:
         Version 0 means the production version, or the latest if there is none. A project's prompt
         takes precedence over a shared prompt with the same name.
         """
-        self._place(name)  # validates the name
+        self._prompt_dir(name)  # validates the name
         if (
             project
             and _NAME.fullmatch(qualified := f"{project}/{name}")
-            and self._place(qualified).exists()
+            and self._prompt_dir(qualified).exists()
         ):
             name = qualified
         if project is not None and project_of(name) not in ("", project):
-            raise self._unknown(name, version, project)
+            raise self._not_found_error(name, version, project)
         number = version or self.labels(name).get(PRODUCTION) or max(self.versions(name), default=0)
         if isinstance(number, str):
             number = self.labels(name).get(number, number)
         template = self._cache.get((name, number)) if isinstance(number, int) else None
         if template is None:
-            path = self._place(name) / f"{number}.json"
+            path = self._prompt_dir(name) / f"{number}.json"
             if isinstance(number, str) or not path.exists():
-                raise self._unknown(name, number, project)
+                raise self._not_found_error(name, number, project)
             template = read_template(name, number, orjson.loads(path.read_bytes()))
             self._cache[name, number] = template
         return template
 
-    def _unknown(self, name: str, number: int | str, project: str | None) -> NotFound:
+    def _not_found_error(self, name: str, number: int | str, project: str | None) -> NotFound:
         return NotFound(
             f"prompt {name}@{number or 'newest'} not found",
             f"Choose another prompt. Available: {', '.join(self.names(project)) or 'none'}.",
         )
 
-    def _place(self, name: str) -> Path:
+    def _prompt_dir(self, name: str) -> Path:
         """Returns a prompt's directory. Raises BadRequest if the name is invalid."""
         if not _NAME.fullmatch(name):
             hint = "Use lower-case letters, digits, _ . and -, with an optional PROJECT/ prefix."

@@ -141,8 +141,10 @@ class PromptTemplate:
 def read_template(name: str, version: int, data: Any) -> PromptTemplate:
     """Parses a template. Raises BadRequest, naming the invalid field."""
     fields = Fields(data, f"{name}@{version}")
-    variables = tuple(_variable(each, variable) for each, variable in fields.named("variables"))
-    messages = tuple(map(_message, fields.each("messages")))
+    variables = tuple(
+        _read_variable(each, variable) for each, variable in fields.named("variables")
+    )
+    messages = tuple(map(_read_message, fields.each("messages")))
     template = PromptTemplate(
         name=name,
         version=version,
@@ -150,15 +152,15 @@ def read_template(name: str, version: int, data: Any) -> PromptTemplate:
         messages=messages,
         variables=variables,
         settings=fields.mapping("settings", {}),
-        lookup=_lookup(fields.inner("features", {})),
+        lookup=_read_lookup(fields.inner("features", {})),
         source=data,
     )
     fields.done()
-    _check(template)
+    _validate_template(template)
     return template
 
 
-def _check(template: PromptTemplate) -> None:
+def _validate_template(template: PromptTemplate) -> None:
     name, version = template.name, template.version
     used = {name for _, text in template.messages for name in _REFERENCE.findall(text)}
     declared = {variable.name for variable in template.variables}
@@ -177,7 +179,7 @@ def _check(template: PromptTemplate) -> None:
         )
 
 
-def _lookup(fields: Fields) -> Lookup | None:
+def _read_lookup(fields: Fields) -> Lookup | None:
     if not fields.data:
         return None
     lookup = Lookup(
@@ -187,7 +189,7 @@ def _lookup(fields: Fields) -> Lookup | None:
     return lookup
 
 
-def _variable(name: str, fields: Fields) -> Variable:
+def _read_variable(name: str, fields: Fields) -> Variable:
     kind = fields.text("type", "text")
     if kind not in get_args(Type):
         raise fields.wrong("type", ", ".join(get_args(Type)), kind)
@@ -202,7 +204,7 @@ def _variable(name: str, fields: Fields) -> Variable:
     return variable
 
 
-def _message(fields: Fields) -> tuple[str, str]:
+def _read_message(fields: Fields) -> tuple[str, str]:
     role = fields.text("role")
     if role not in ("system", "developer", "user", "assistant"):
         raise fields.wrong("role", "system, developer, user or assistant", role)

@@ -137,7 +137,7 @@ class Adapter(Protocol):
         return None
 
 
-def foreign_tokens(name: str) -> CannotTranslate:
+def token_ids_error(name: str) -> CannotTranslate:
     """Returns the error for token IDs sent to a model that may use a different vocabulary."""
     return CannotTranslate(
         f"{name} may use a different vocabulary and misread these token IDs",
@@ -170,7 +170,7 @@ def is_signed_by_google(part: Part) -> bool:
     return isinstance(part, ToolCall) and _SIGNATURE in part.extra
 
 
-def unsigned(extra: Extra) -> Extra:
+def strip_signature(extra: Extra) -> Extra:
     """Removes Google's signature, which other providers reject, from a tool call's fields."""
     if _SIGNATURE not in extra:
         return extra
@@ -210,7 +210,7 @@ def without_none(fields: Json) -> Json:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-class Refusals:
+class FieldFilter:
     """Tracks the hints that an adapter drops, and rejects other unsupported fields.
 
     With ``same_schema``, the request already uses the adapter's schema, so extra fields pass

@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import orjson
 
-from tondo.genai_gateway.citations import is_translated, pages_in, uncited
+from tondo.genai_gateway.citations import is_translated, pages_in, strip_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
     NOTHING,
@@ -45,16 +45,16 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
-    Refusals,
+    FieldFilter,
     StreamReader,
     call_input,
     client_document,
     is_signed_by_google,
     split,
-    unsigned,
+    strip_signature,
     without_none,
 )
-from tondo.genai_gateway.providers.failures import failure_in
+from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.usage_words import anthropic_usage
 from tondo.genai_gateway.words import ANTHROPIC_STOPS, ANTHROPIC_VERSION, BETA
 
@@ -71,8 +71,8 @@ _EFFORTS = {"none": None, "minimal": "low"}
 # The schema requires a limit.
 _MAX_TOKENS = 4096
 _VERTEX_VERSION = "vertex-2023-10-16"
-_NAMES = re.compile(r"[A-Za-z0-9_.:, -]+")
-_KNOWN = ("text", "tool_use", "thinking")
+_BETA_NAMES = re.compile(r"[A-Za-z0-9_.:, -]+")
+_KNOWN_BLOCK_TYPES = ("text", "tool_use", "thinking")
 
 
 class AnthropicAdapter(Adapter):
@@ -85,7 +85,7 @@ class AnthropicAdapter(Adapter):
         return {"anthropic-version": ANTHROPIC_VERSION, **({"x-api-key": secret} if secret else {})}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        refusals = Refusals(self.name, request.schema == ANTHROPIC)
+        refusals = FieldFilter(self.name, request.schema == ANTHROPIC)
         body = client_document(request, ANTHROPIC, _is_foreign)
         if body is None:
             body = _body(request, refusals)
@@ -98,14 +98,16 @@ class AnthropicAdapter(Adapter):
         return Call("/v1/messages", body, _betas(request), refusals.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        body = _body(request, Refusals(self.name, request.schema == ANTHROPIC)) | {"model": model}
+        body = _body(request, FieldFilter(self.name, request.schema == ANTHROPIC)) | {
+            "model": model
+        }
         names = ("model", "messages", "system", "tools", "tool_choice", "thinking")
         count_body = {name: body[name] for name in names if name in body}
         return Call("/v1/messages/count_tokens", count_body, _betas(request))
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("type") == "error":
-            raise failure_in(body)
+            raise failure_from_body(body)
         parts = tuple(_read_block(block) for block in body["content"])
         reason = str(body.get("stop_reason") or "end_turn")
         stop = ANTHROPIC_STOPS.get(reason, "other")
@@ -139,7 +141,7 @@ class VertexClaude(AnthropicAdapter):
         return replace(call, path="/count-tokens:rawPredict", body=body)
 
 
-def _body(request: ChatRequest, refusals: Refusals) -> Json:
+def _body(request: ChatRequest, refusals: FieldFilter) -> Json:
     refusals.refuse("n", request.choices > 1)
     refusals.refuse("a temperature above 1", (request.temperature or 0) > 1)
     refusals.ignore("seed", request.seed is not None)
@@ -179,21 +181,21 @@ def _betas(request: ChatRequest) -> dict[str, str]:
     betas = request.extra.get(BETA)
     if betas is None or request.schema != ANTHROPIC:
         return {}
-    if not isinstance(betas, str) or not _NAMES.fullmatch(betas):
+    if not isinstance(betas, str) or not _BETA_NAMES.fullmatch(betas):
         raise CannotTranslate(
             f"{BETA} is not a list of names", "Separate the names with commas.", BETA
         )
     return {BETA: betas}
 
 
-def _system(messages: list[Message], refusals: Refusals) -> str | list[Json] | None:
+def _system(messages: list[Message], refusals: FieldFilter) -> str | list[Json] | None:
     for message in messages:
         refusals.extra(message.extra)
     parts = tuple(part for message in messages for part in message.parts)
     return _content(parts, refusals) if parts else None
 
 
-def _messages(messages: list[Message], refusals: Refusals) -> list[Json]:
+def _messages(messages: list[Message], refusals: FieldFilter) -> list[Json]:
     """Merges consecutive messages of the same role; tool results come first."""
     merged: list[Json] = []
     for role, group in groupby(messages, lambda message: _ROLES[message.role]):
@@ -209,7 +211,7 @@ def _messages(messages: list[Message], refusals: Refusals) -> list[Json]:
     return merged
 
 
-def _content(parts: tuple[Part, ...], refusals: Refusals) -> str | list[Json]:
+def _content(parts: tuple[Part, ...], refusals: FieldFilter) -> str | list[Json]:
     """Converts parts to content blocks, or to a string if there is only one plain text part."""
     blocks = [block for part in parts if (block := _block(part, refusals)) is not None]
     if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
@@ -218,16 +220,16 @@ def _content(parts: tuple[Part, ...], refusals: Refusals) -> str | list[Json]:
     return blocks
 
 
-def _block(part: Part, refusals: Refusals) -> Json | None:
+def _block(part: Part, refusals: FieldFilter) -> Json | None:
     if isinstance(part, Text):
         cites = refusals.same_schema and not is_translated(part.extra)
-        extra = refusals.extra(part.extra if cites else uncited(part.extra))
+        extra = refusals.extra(part.extra if cites else strip_citations(part.extra))
         # The API rejects empty blocks of text.
         return {**extra, "type": "text", "text": part.text} if part.text else None
     if isinstance(part, Refusal):
         return {"type": "text", "text": part.text}
     if isinstance(part, ToolCall):
-        extra = refusals.extra(unsigned(part.extra))
+        extra = refusals.extra(strip_signature(part.extra))
         return {
             **extra,
             "type": "tool_use",
@@ -239,10 +241,10 @@ def _block(part: Part, refusals: Refusals) -> Json | None:
         return _tool_result(part, refusals)
     if isinstance(part, Media):
         return _media(part, refusals)
-    return _rare_block(part, refusals)
+    return _reasoning_or_opaque_block(part, refusals)
 
 
-def _rare_block(part: Reasoning | Opaque, refusals: Refusals) -> Json | None:
+def _reasoning_or_opaque_block(part: Reasoning | Opaque, refusals: FieldFilter) -> Json | None:
     if isinstance(part, Reasoning):
         refusals.ignore("reasoning", not part.signature)
         thinking = {"type": "thinking", "thinking": part.text, "signature": part.signature}
@@ -253,7 +255,7 @@ def _rare_block(part: Reasoning | Opaque, refusals: Refusals) -> Json | None:
     return None
 
 
-def _tool_result(result: ToolResult, refusals: Refusals) -> Json:
+def _tool_result(result: ToolResult, refusals: FieldFilter) -> Json:
     block: Json = {
         **refusals.extra(result.extra),
         "type": "tool_result",
@@ -266,7 +268,7 @@ def _tool_result(result: ToolResult, refusals: Refusals) -> Json:
     return block
 
 
-def _media(media: Media, refusals: Refusals) -> Json:
+def _media(media: Media, refusals: FieldFilter) -> Json:
     if media.kind == "audio":
         raise refusals.unsupported("input_audio")
     extra = dict(media.extra)
@@ -280,7 +282,7 @@ def _media(media: Media, refusals: Refusals) -> Json:
     return {**extra, "type": media.kind, "source": source}
 
 
-def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
+def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return refusals.tool(tool, ANTHROPIC)
     data: Json = {**refusals.extra(tool.extra), "name": tool.name}
@@ -304,7 +306,7 @@ def _tool_choice(request: ChatRequest) -> Json | None:
     return data
 
 
-def _output_config(request: ChatRequest, extra: Json, refusals: Refusals) -> Json:
+def _output_config(request: ChatRequest, extra: Json, refusals: FieldFilter) -> Json:
     config: Json = dict(extra)
     if request.effort is not None:
         refusals.ignore("effort", request.effort in _EFFORTS)
@@ -354,7 +356,7 @@ class AnthropicReader(StreamReader):
         elif kind == "message_delta":
             yield from self._end(body)
         elif kind == "error":
-            raise failure_in(body)
+            raise failure_from_body(body)
 
     def _start(self, message: Json) -> Started:
         self._usage = dict(message.get("usage") or {})
@@ -369,7 +371,7 @@ class AnthropicReader(StreamReader):
                 yield ToolDelta(number, orjson.dumps(block["input"]).decode())
             else:
                 self._without_input.add(index)
-        elif block["type"] not in _KNOWN:
+        elif block["type"] not in _KNOWN_BLOCK_TYPES:
             self._unknown.add(index)
             yield Unknown(ANTHROPIC, body)
         else:

@@ -12,7 +12,7 @@ from urllib.parse import quote
 import orjson
 from botocore.eventstream import EventStreamBuffer, ParserError
 
-from tondo.genai_gateway.citations import uncited
+from tondo.genai_gateway.citations import strip_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
     CONVERSE,
@@ -47,15 +47,15 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
-    Refusals,
+    FieldFilter,
     StreamReader,
     call_input,
     split,
-    unsigned,
+    strip_signature,
     without_none,
 )
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
-from tondo.genai_gateway.providers.failures import failure_in
+from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.sse import EventParser
 from tondo.genai_gateway.usage_words import converse_usage
 from tondo.genai_gateway.words import BETA
@@ -63,8 +63,8 @@ from tondo.genai_gateway.words import BETA
 _CHOICES = {"auto": "auto", "any": "any", "one": "tool"}
 _FORMATS = {"markdown": "md", "plain": "txt"}
 # Characters that Bedrock rejects in document names.
-_NAMELESS = re.compile(r"[^A-Za-z0-9\s()\[\]-]+")
-_STOP_OF: dict[str, StopReason] = {
+_INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9\s()\[\]-]+")
+_STOP_REASONS: dict[str, StopReason] = {
     "end_turn": "stop",
     "tool_use": "tools",
     "max_tokens": "length",
@@ -131,7 +131,7 @@ class ConverseAdapter(Adapter):
         return {"authorization": f"Bearer {secret}"} if secret else {}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        refusals = Refusals(self.name)
+        refusals = FieldFilter(self.name)
         refusals.extra(request.extra)
         refusals.refuse("n", request.choices > 1)
         refusals.refuse("top_k", request.top_k is not None)
@@ -153,20 +153,20 @@ class ConverseAdapter(Adapter):
         return Call(f"/{quote(model, '')}/{verb}", without_none(body), ignored=refusals.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
-        payload = _conversation(request, Refusals(self.name))
+        payload = _conversation(request, FieldFilter(self.name))
         return Call(f"/{quote(model, '')}/count-tokens", {"input": {"converse": payload}})
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         parts = tuple(_read_block(block) for block in body["output"]["message"]["content"])
         reason = str(body["stopReason"])
-        choice = Choice(parts, _STOP_OF.get(reason, "other"), reason=reason)
+        choice = Choice(parts, _STOP_REASONS.get(reason, "other"), reason=reason)
         return Answer("", "", 0, (choice,), converse_usage(body.get("usage") or {}), CONVERSE)
 
     def reader(self, request: ChatRequest) -> ConverseReader:
         return ConverseReader()
 
 
-def _conversation(request: ChatRequest, refusals: Refusals) -> Json:
+def _conversation(request: ChatRequest, refusals: FieldFilter) -> Json:
     """Builds the system prompt, tools and messages, merging consecutive same-role messages."""
     system_messages, rest = split(request.messages)
     refusals.ignore("system role", any(m.role in ("system", "developer") for m in rest))
@@ -178,30 +178,30 @@ def _conversation(request: ChatRequest, refusals: Refusals) -> Json:
     return without_none({"messages": messages, "toolConfig": tools, "system": system})
 
 
-def _content(messages: list[Message], refusals: Refusals) -> list[Json]:
+def _content(messages: list[Message], refusals: FieldFilter) -> list[Json]:
     for message in messages:
         refusals.extra(message.extra)
     blocks = (_block(part, refusals) for message in messages for part in message.parts)
     return [block for block in blocks if block is not None]
 
 
-def _block(part: Part, refusals: Refusals) -> Json | None:
+def _block(part: Part, refusals: FieldFilter) -> Json | None:
     if isinstance(part, Text):
-        refusals.extra(uncited(part.extra))
+        refusals.extra(strip_citations(part.extra))
         return {"text": part.text} if part.text else None
     if isinstance(part, Refusal):
         return {"text": part.text}
     if isinstance(part, ToolCall):
-        refusals.extra(unsigned(part.extra))
+        refusals.extra(strip_signature(part.extra))
         return {"toolUse": {"toolUseId": part.id, "name": part.name, "input": call_input(part)}}
     if isinstance(part, ToolResult):
         return _result(part, refusals)
     if isinstance(part, Media):
         return _media(part, refusals)
-    return _rare_block(part, refusals)
+    return _reasoning_or_opaque_block(part, refusals)
 
 
-def _rare_block(part: Reasoning | Opaque, refusals: Refusals) -> Json | None:
+def _reasoning_or_opaque_block(part: Reasoning | Opaque, refusals: FieldFilter) -> Json | None:
     if isinstance(part, Reasoning):
         refusals.ignore("reasoning", not part.signature)
         reasoning = {"text": part.text, "signature": part.signature}
@@ -214,14 +214,14 @@ def _rare_block(part: Reasoning | Opaque, refusals: Refusals) -> Json | None:
     return None
 
 
-def _result(result: ToolResult, refusals: Refusals) -> Json:
+def _result(result: ToolResult, refusals: FieldFilter) -> Json:
     refusals.extra(result.extra)
     content = [block for part in result.parts if (block := _block(part, refusals)) is not None]
     status = {"status": "error"} if result.failed else {}
     return {"toolResult": {"toolUseId": result.call_id, "content": content, **status}}
 
 
-def _media(media: Media, refusals: Refusals) -> Json:
+def _media(media: Media, refusals: FieldFilter) -> Json:
     if not media.data:
         raise refusals.unsupported(f"{media.kind} by URL")
     rest = dict(media.extra)
@@ -231,11 +231,11 @@ def _media(media: Media, refusals: Refusals) -> Json:
     subtype = media.media_type.rpartition("/")[2]
     block: Json = {"format": _FORMATS.get(subtype, subtype), "source": {"bytes": media.data}}
     if media.kind == "document":
-        block["name"] = _NAMELESS.sub(" ", name).strip() or "document"
+        block["name"] = _INVALID_NAME_CHARS.sub(" ", name).strip() or "document"
     return {media.kind: block}
 
 
-def _tools(request: ChatRequest, refusals: Refusals) -> Json:
+def _tools(request: ChatRequest, refusals: FieldFilter) -> Json:
     if not request.tools:
         return {}
     config: Json = {"tools": [_tool(tool, refusals) for tool in request.tools]}
@@ -247,7 +247,7 @@ def _tools(request: ChatRequest, refusals: Refusals) -> Json:
     return config
 
 
-def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
+def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return refusals.tool(tool)
     refusals.extra(tool.extra)
@@ -260,7 +260,7 @@ def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
     return {"toolSpec": data}
 
 
-def _output(request: ChatRequest, refusals: Refusals) -> Json:
+def _output(request: ChatRequest, refusals: FieldFilter) -> Json:
     config: Json = {"effort": request.effort} if request.effort not in (None, "none") else {}
     output = request.output
     if output is not None:
@@ -307,11 +307,11 @@ class ConverseReader(StreamReader):
         elif event == b"messageStop":
             self.complete = True
             reason = str(body["stopReason"])
-            yield Finished(_STOP_OF.get(reason, "other"), reason=reason)
+            yield Finished(_STOP_REASONS.get(reason, "other"), reason=reason)
         elif event == b"metadata":
             yield UsageReported(converse_usage(body.get("usage") or {}))
         elif event == b"error":
-            raise failure_in(body)
+            raise failure_from_body(body)
 
     def _block(self, index: int, start: Json) -> Iterator[Event]:
         call = start.get("toolUse")
@@ -348,16 +348,16 @@ class BedrockClaude(AnthropicAdapter):
     def chat(self, request: ChatRequest, model: str) -> Call:
         call = super().chat(request, model)
         verb = "invoke-with-response-stream" if request.stream else "invoke"
-        return Call(f"/{quote(model, '')}/{verb}", _invoked(call), ignored=call.ignored)
+        return Call(f"/{quote(model, '')}/{verb}", _invoke_body(call), ignored=call.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
         # Bedrock only counts tokens for a complete request, including max_tokens.
-        body = {**_invoked(super().count(request, model)), "max_tokens": 1}
+        body = {**_invoke_body(super().count(request, model)), "max_tokens": 1}
         payload = {"invokeModel": {"body": b64encode(orjson.dumps(body)).decode()}}
         return Call(f"/{quote(model, '')}/count-tokens", {"input": payload})
 
 
-def _invoked(call: Call) -> Json:
+def _invoke_body(call: Call) -> Json:
     body = {name: value for name, value in call.body.items() if name not in ("model", "stream")}
     if BETA in call.headers:
         body["anthropic_beta"] = [name.strip() for name in call.headers[BETA].split(",")]

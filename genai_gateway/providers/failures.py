@@ -13,17 +13,17 @@ from tondo.genai_gateway.errors import UpstreamDetails, UpstreamFailed
 
 _RETRYABLE = frozenset({408, 409, 425, 429, 500, 502, 503, 504, 529})
 # An account that is out of credit also gets a 429, but retrying does not help.
-_SPENT = ("insufficient_quota", "billing_error", "billing_hard_limit_reached")
+_QUOTA_ERRORS = ("insufficient_quota", "billing_error", "billing_hard_limit_reached")
 # Phrases that indicate an exceeded context window, for providers with no error code for it.
-_TOO_LONG = (
+_TOO_LONG_PHRASES = (
     "prompt is too long",
     "maximum context length",
     "exceeds the maximum number of tokens",
     "exceeds the available context size",
 )
 TOO_LONG = "context_length_exceeded"
-_LIMITS = ("x-ratelimit-", "anthropic-ratelimit-")
-_LONGEST_ERROR = 8_192
+_RATE_LIMIT_PREFIXES = ("x-ratelimit-", "anthropic-ratelimit-")
+_MAX_ERROR_BYTES = 8_192
 # The types of errors inside a 200, and the status that each corresponds to.
 _STATUS_OF_TYPE = {
     "rate_limit_error": 429,
@@ -39,7 +39,7 @@ _STATUS_OF_TYPE = {
 }
 
 
-def failure_of(
+def failure_from_status(
     status: int, headers: Mapping[str, str], body: Json, now: datetime
 ) -> UpstreamFailed:
     """The error for a response with a status other than 200."""
@@ -48,13 +48,13 @@ def failure_of(
         f"the upstream returned {status}: {_message(body)}",
         _hint(status),
         upstream_status=status,
-        retryable=status in _RETRYABLE and not _is_spent(error),
-        retry_after_s=retry_after_s(headers, now) or _delay_in(error),
-        details=UpstreamDetails(error=error, limits=limits_in(headers)),
+        retryable=status in _RETRYABLE and not _is_quota_error(error),
+        retry_after_s=retry_after_s(headers, now) or _retry_delay_s(error),
+        details=UpstreamDetails(error=error, limits=rate_limit_headers(headers)),
     )
 
 
-def failure_in(body: Json) -> UpstreamFailed:
+def failure_from_body(body: Json) -> UpstreamFailed:
     """Returns the error reported in the body of a 200 response or in a stream event."""
     error = _error(body)
     kind, code = error.get("type"), error.get("code")
@@ -65,33 +65,35 @@ def failure_in(body: Json) -> UpstreamFailed:
         f"the upstream sent an error in its response: {_message(body)}",
         _hint(status),
         upstream_status=status,
-        retryable=(not status or status in _RETRYABLE) and not _is_spent(error),
-        retry_after_s=_delay_in(error),
+        retryable=(not status or status in _RETRYABLE) and not _is_quota_error(error),
+        retry_after_s=_retry_delay_s(error),
         details=UpstreamDetails(error=error),
     )
 
 
-def limits_in(headers: Mapping[str, str]) -> dict[str, str]:
+def rate_limit_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the provider's rate limit headers."""
-    return {name: value for name, value in headers.items() if name.startswith(_LIMITS)}
+    return {name: value for name, value in headers.items() if name.startswith(_RATE_LIMIT_PREFIXES)}
 
 
 def _error(body: Json) -> Json:
     """Extracts the error from a body, adding a code if its message says the prompt is too long."""
     error = body.get("error", body)
-    if not isinstance(error, dict) or len(orjson.dumps(error)) > _LONGEST_ERROR:
+    if not isinstance(error, dict) or len(orjson.dumps(error)) > _MAX_ERROR_BYTES:
         return {}
     message = str(error.get("message")).lower()
-    if not isinstance(error.get("code"), str) and any(phrase in message for phrase in _TOO_LONG):
+    if not isinstance(error.get("code"), str) and any(
+        phrase in message for phrase in _TOO_LONG_PHRASES
+    ):
         return {**error, "code": TOO_LONG}
     return error
 
 
-def _is_spent(error: Json) -> bool:
-    return error.get("code") in _SPENT or error.get("type") in _SPENT
+def _is_quota_error(error: Json) -> bool:
+    return error.get("code") in _QUOTA_ERRORS or error.get("type") in _QUOTA_ERRORS
 
 
-def _delay_in(error: Json) -> float:
+def _retry_delay_s(error: Json) -> float:
     """Returns the retry delay in a Google error's details, in seconds, or 0."""
     details = error.get("details")
     for detail in details if isinstance(details, list) else ():

@@ -9,10 +9,10 @@ from tondo.genai_gateway.errors import CannotTranslate
 
 # Tools that a provider runs itself, and without which a model can still answer. Without others,
 # such as a search in the client's own files, the answer would be wrong.
-_HELPFUL = ("image_generation", "tool_search", "web_fetch", "web_search")
+_OPTIONAL_TOOLS = ("image_generation", "tool_search", "web_fetch", "web_search")
 
 
-def for_another_schema(
+def adapt_to_schema(
     request: ChatRequest, schema: str, name: str
 ) -> tuple[ChatRequest, tuple[str, ...]]:
     """Drops optional tools that the provider cannot run. Returns the request and their types.
@@ -22,7 +22,9 @@ def for_another_schema(
     """
     dropped = [tool for tool in request.tools if _is_dropped(tool, schema)]
     if any(_is_reference(part) for part in request.parts()):
-        messages = (replace(m, parts=tuple(map(_read, m.parts))) for m in request.messages)
+        messages = (
+            replace(m, parts=tuple(map(_reference_to_text, m.parts))) for m in request.messages
+        )
         request = replace(request, messages=tuple(messages))
     if not dropped:
         return request, ()
@@ -45,7 +47,7 @@ def for_another_schema(
 def _is_dropped(tool: Tool | Opaque, schema: str) -> bool:
     if not isinstance(tool, Opaque) or tool.schema == schema:
         return False
-    return str(tool.data.get("type")).startswith(_HELPFUL)
+    return str(tool.data.get("type")).startswith(_OPTIONAL_TOOLS)
 
 
 def _is_reference(part: Part) -> bool:
@@ -53,9 +55,9 @@ def _is_reference(part: Part) -> bool:
     return isinstance(part, Opaque) and part.data.get("type") == "tool_reference"
 
 
-def _read(part: Part) -> Part:
+def _reference_to_text(part: Part) -> Part:
     if isinstance(part, ToolResult):
-        return replace(part, parts=tuple(map(_read, part.parts)))
+        return replace(part, parts=tuple(map(_reference_to_text, part.parts)))
     if isinstance(part, Opaque) and _is_reference(part):
         return Text(f"The tool {part.data.get('tool_name')} is available.")
     return part

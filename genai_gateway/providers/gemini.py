@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import orjson
 
-from tondo.genai_gateway.citations import uncited
+from tondo.genai_gateway.citations import strip_citations
 from tondo.genai_gateway.conversation import (
     GEMINI,
     NOTHING,
@@ -46,24 +46,24 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
-    Refusals,
+    FieldFilter,
     StreamReader,
     call_id,
     call_input,
     split,
     without_none,
 )
-from tondo.genai_gateway.providers.failures import failure_in
-from tondo.genai_gateway.reading import tokens_in
+from tondo.genai_gateway.providers.failures import failure_from_body
+from tondo.genai_gateway.reading import read_token_count
 from tondo.genai_gateway.usage_words import gemini_usage
 
 # Since Gemini 3, models reject a tool call without the signature that they gave it. This is
 # Google's official value for the calls of other models, which have none.
-_UNSIGNED = "skip_thought_signature_validator"
+_PLACEHOLDER_SIGNATURE = "skip_thought_signature_validator"
 # Tokens for reasoning by effort, as Google's own OpenAI-compatible servers translate it.
 _BUDGETS = {"none": 0, "minimal": 1_024, "low": 1_024, "medium": 8_192, "high": 24_576}
 _MODES = {"auto": "AUTO", "any": "ANY", "none": "NONE", "one": "ANY"}
-_STOP_OF: dict[object, StopReason] = {
+_STOP_REASONS: dict[object, StopReason] = {
     None: "stop",
     "STOP": "stop",
     "MAX_TOKENS": "length",
@@ -89,7 +89,7 @@ class GeminiAdapter(Adapter):
         return {"x-goog-api-key": secret} if secret else {}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        refusals = Refusals(self.name)
+        refusals = FieldFilter(self.name)
         refusals.extra(request.extra)
         refusals.ignore("user", request.user)
         refusals.ignore("metadata", bool(request.metadata))
@@ -98,7 +98,7 @@ class GeminiAdapter(Adapter):
         system = tuple(part for message in system_messages for part in message.parts)
         # Gemini has no mid-conversation system messages, so they are sent as user messages.
         refusals.ignore("system role", any(m.role in ("system", "developer") for m in rest))
-        writer = _Writer(refusals)
+        writer = _ContentWriter(refusals)
         body: Json = {"contents": writer.contents(rest)}
         if system:
             body["systemInstruction"] = {"parts": writer.parts(system)}
@@ -111,7 +111,7 @@ class GeminiAdapter(Adapter):
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error"):
-            raise failure_in(body)
+            raise failure_from_body(body)
         choices = tuple(_choice(data) for data in body.get("candidates") or ())
         if not choices and (body.get("promptFeedback") or {}).get("blockReason"):
             choices = (Choice((), "filter"),)
@@ -133,7 +133,7 @@ class GeminiAdapter(Adapter):
 
     def texts(self, request: EmbeddingRequest) -> list[str]:
         """Returns the strings to embed. Raises CannotTranslate for token IDs or unknown fields."""
-        refusals = Refusals(self.name)
+        refusals = FieldFilter(self.name)
         refusals.extra(request.extra)
         texts = [text for text in request.inputs if isinstance(text, str)]
         refusals.refuse("token numbers", len(texts) < len(request.inputs))
@@ -144,14 +144,14 @@ class GeminiAdapter(Adapter):
         return EmbeddingAnswer("", tuple(row["values"] for row in body["embeddings"]), Usage())
 
 
-class _Writer:
+class _ContentWriter:
     """Converts messages to Gemini's ``contents``.
 
     Clients may reuse the id of a tool call, so a result belongs to the last call with its id.
     ``_calls`` has the number and the name of each call.
     """
 
-    def __init__(self, refusals: Refusals) -> None:
+    def __init__(self, refusals: FieldFilter) -> None:
         self._refusals = refusals
         self._calls: dict[str, tuple[int, str]] = {}
 
@@ -164,14 +164,14 @@ class _Writer:
                 self._refusals.extra(message.extra)
             parts = tuple(part for message in turns for part in message.parts)
             role = "model" if is_model else "user"
-            contents.append({"role": role, "parts": self.parts(self._in_order(parts))})
+            contents.append({"role": role, "parts": self.parts(self._sort_results(parts))})
         return contents
 
     def parts(self, parts: tuple[Part, ...]) -> list[Json]:
         """The parts of a turn."""
         return [data for part in parts if (data := self._part(part)) is not None]
 
-    def _in_order(self, parts: tuple[Part, ...]) -> tuple[Part, ...]:
+    def _sort_results(self, parts: tuple[Part, ...]) -> tuple[Part, ...]:
         """Sorts tool results into call order, because some models match them by position."""
         results = [part for part in parts if isinstance(part, ToolResult)]
         if len(results) < 2:
@@ -181,7 +181,7 @@ class _Writer:
 
     def _part(self, part: Part) -> Json | None:
         if isinstance(part, Text):
-            self._refusals.extra(uncited(part.extra))
+            self._refusals.extra(strip_citations(part.extra))
             return {"text": part.text}
         if isinstance(part, Refusal):
             return {"text": part.text}
@@ -191,7 +191,10 @@ class _Writer:
         if isinstance(part, ToolCall):
             self._calls[part.id] = len(self._calls) + 1, part.name
             call = {"id": part.id, "name": part.name, "args": call_input(part)}
-            return {"functionCall": call, "thoughtSignature": signature_of(part) or _UNSIGNED}
+            return {
+                "functionCall": call,
+                "thoughtSignature": signature_of(part) or _PLACEHOLDER_SIGNATURE,
+            }
         if isinstance(part, ToolResult):
             return self._result(part)
         if isinstance(part, Media):
@@ -229,7 +232,7 @@ def signature_of(call: ToolCall) -> str:
     return str(google.get("thought_signature") or "") if isinstance(google, dict) else ""
 
 
-def _tools(request: ChatRequest, refusals: Refusals) -> Json:
+def _tools(request: ChatRequest, refusals: FieldFilter) -> Json:
     if not request.tools:
         return {}
     functions = [_function(tool, refusals) for tool in request.tools]
@@ -243,7 +246,7 @@ def _tools(request: ChatRequest, refusals: Refusals) -> Json:
     return body
 
 
-def _function(tool: Tool | Opaque, refusals: Refusals) -> Json:
+def _function(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return refusals.tool(tool)
     refusals.extra(tool.extra)
@@ -287,7 +290,7 @@ def _choice(data: Json) -> Choice:
 
 def stop_of(reason: object, has_tool_calls: bool) -> StopReason:
     """Maps a Gemini finish reason to a stop reason. Gemini has no finish reason for tool calls."""
-    stop = _STOP_OF.get(reason, "other")
+    stop = _STOP_REASONS.get(reason, "other")
     return "tools" if has_tool_calls and stop == "stop" else stop
 
 
@@ -314,7 +317,7 @@ class GeminiReader(StreamReader):
     def feed(self, event: bytes, data: bytes) -> Iterator[Event]:
         body = orjson.loads(data)
         if body.get("error"):
-            raise failure_in(body)
+            raise failure_from_body(body)
         if not self._started:
             self._started = True
             yield Started(str(body.get("responseId") or ""), str(body.get("modelVersion") or ""), 0)
@@ -364,5 +367,5 @@ class VertexGemini(GeminiAdapter):
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
         rows = [row["embeddings"] for row in body["predictions"]]
-        tokens = sum(tokens_in(row, "statistics", "token_count") for row in rows)
+        tokens = sum(read_token_count(row, "statistics", "token_count") for row in rows)
         return EmbeddingAnswer("", tuple(row["values"] for row in rows), Usage(tokens))

@@ -9,7 +9,7 @@ from urllib.parse import quote, urlsplit
 
 import orjson
 
-from tondo.genai_gateway.citations import pages_in, uncited
+from tondo.genai_gateway.citations import pages_in, strip_citations
 from tondo.genai_gateway.conversation import (
     NOTHING,
     OPENAI_CHAT,
@@ -52,19 +52,19 @@ from tondo.genai_gateway.events import (
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
-    Refusals,
+    FieldFilter,
     StreamReader,
     call_id,
     client_document,
-    foreign_tokens,
     is_sealed,
     is_signed_by_google,
-    unsigned,
+    strip_signature,
+    token_ids_error,
     without_none,
 )
-from tondo.genai_gateway.providers.failures import failure_in
+from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.usage_words import openai_usage
-from tondo.genai_gateway.words import OPENAI_STOPS, choice_of, data_url
+from tondo.genai_gateway.words import OPENAI_STOPS, data_url, format_tool_choice
 
 # The domains of OpenAI and of Azure, which serves the same models.
 _AZURE = (".openai.azure.", ".services.ai.azure.", ".cognitiveservices.azure.")
@@ -76,10 +76,10 @@ _OPENAI_EMBEDDINGS = "text-embedding-"
 
 Address = Callable[[str, str], str]
 """The path of an operation for a model, below the base URL."""
-_CALL = {"index", "id", "type", "function"}
-_DELTA = {"role", "content", "refusal", "tool_calls", "reasoning_content", "reasoning"}
-_DELTA |= {"annotations"}
-_ANYWHERE = 2**31
+_CALL_FIELDS = {"index", "id", "type", "function"}
+_DELTA_FIELDS = {"role", "content", "refusal", "tool_calls", "reasoning_content", "reasoning"}
+_DELTA_FIELDS |= {"annotations"}
+_MAX_TEXT_LENGTH = 2**31
 _EMPTY: tuple[object, ...] = (None, "", [], {})
 
 
@@ -152,10 +152,10 @@ class OpenAIAdapter(Adapter):
         path = self._address("/chat/completions", model)
         document = client_document(request, OPENAI_CHAT, self._is_foreign)
         if document is not None:
-            return Call(path, self._amended(document, request, model))
+            return Call(path, self._patch_request(document, request, model))
         same_schema = request.schema in (OPENAI_CHAT, OPENAI_COMPLETIONS)
-        refusals = Refusals(self.name, same_schema)
-        messages = map(_unsigned if self._at_openai else _with_reasoning, request.messages)
+        refusals = FieldFilter(self.name, same_schema)
+        messages = map(_strip_signatures if self._at_openai else _with_reasoning, request.messages)
         if not same_schema:
             refusals.refuse("top_k", request.top_k is not None)
             refusals.ignore("thinking", request.thinking_budget)
@@ -177,7 +177,7 @@ class OpenAIAdapter(Adapter):
             return self._at_openai and is_signed_by_google(part)
         return isinstance(part, Reasoning) and bool(part.signature)
 
-    def _amended(self, document: Json, request: ChatRequest, model: str) -> Json:
+    def _patch_request(self, document: Json, request: ChatRequest, model: str) -> Json:
         """The client's request with the provider's names for the model and the limit."""
         field = self._limit_field
         for name in ("max_tokens", "max_completion_tokens"):
@@ -193,13 +193,15 @@ class OpenAIAdapter(Adapter):
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error"):
-            raise failure_in(body)
+            raise failure_from_body(body)
         choices = tuple(_choice(data) for data in body.get("choices") or ())
         if not choices:
             raise UnreadableAnswer("the upstream's response is empty")
         usage = body.get("usage")
         # Clients need an ID to reply to a tool call. If one is missing, the response is rebuilt.
-        has_ids = all(call.get("id") for data in body["choices"] for call in _calls(_said(data)))
+        has_ids = all(
+            call.get("id") for data in body["choices"] for call in _calls(_choice_message(data))
+        )
         return Answer(
             id=str(body.get("id") or ""),
             model=str(body.get("model") or ""),
@@ -216,7 +218,7 @@ class OpenAIAdapter(Adapter):
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
         accepts_tokens = self._reads_tokens or model.startswith(_OPENAI_EMBEDDINGS)
         if not accepts_tokens and any(isinstance(text, list) for text in request.inputs):
-            raise foreign_tokens(model)
+            raise token_ids_error(model)
         settings: Json = {
             "dimensions": request.dimensions,
             "encoding_format": "base64" if request.base64 else None,
@@ -243,7 +245,7 @@ class OpenAIAdapter(Adapter):
         scores = tuple(float(result["relevance_score"]) for result in results)
         return RerankAnswer(body.get("model", ""), scores, openai_usage(body.get("usage") or {}))
 
-    def _settings(self, request: ChatRequest, refusals: Refusals) -> Json:
+    def _settings(self, request: ChatRequest, refusals: FieldFilter) -> Json:
         settings: Json = {
             self._limit_field: request.max_tokens,
             "temperature": request.temperature,
@@ -263,12 +265,13 @@ class OpenAIAdapter(Adapter):
         return without_none(settings)
 
 
-def _unsigned(message: Message) -> Message:
+def _strip_signatures(message: Message) -> Message:
     """Returns the message without Google's signatures, which OpenAI rejects."""
     if not any(map(is_signed_by_google, message.parts)):
         return message
     parts = tuple(
-        replace(p, extra=unsigned(p.extra)) if isinstance(p, ToolCall) else p for p in message.parts
+        replace(p, extra=strip_signature(p.extra)) if isinstance(p, ToolCall) else p
+        for p in message.parts
     )
     return replace(message, parts=parts)
 
@@ -285,7 +288,7 @@ def _with_reasoning(message: Message) -> Message:
     return replace(message, parts=parts, extra={**message.extra, _REASONING: text})
 
 
-def _messages(message: Message, refusals: Refusals) -> list[Json]:
+def _messages(message: Message, refusals: FieldFilter) -> list[Json]:
     """Writes a message; tool results become separate messages before the rest."""
     results = [
         _tool_message(part, refusals) for part in message.parts if isinstance(part, ToolResult)
@@ -300,7 +303,7 @@ def _messages(message: Message, refusals: Refusals) -> list[Json]:
     return [{**extra, **_message(message.role, rest, refusals)}]
 
 
-def _tool_message(result: ToolResult, refusals: Refusals) -> Json:
+def _tool_message(result: ToolResult, refusals: FieldFilter) -> Json:
     refusals.extra(result.extra)
     content = _content(result.parts, refusals)
     if result.failed and isinstance(content, str):
@@ -308,7 +311,7 @@ def _tool_message(result: ToolResult, refusals: Refusals) -> Json:
     return {"role": "tool", "tool_call_id": result.call_id, "content": content}
 
 
-def _message(role: str, parts: tuple[Part, ...], refusals: Refusals) -> Json:
+def _message(role: str, parts: tuple[Part, ...], refusals: FieldFilter) -> Json:
     if role != "assistant":
         return {"role": role, "content": _content(parts, refusals)}
     has_reasoning = any(isinstance(part, Reasoning) or is_sealed(part) for part in parts)
@@ -329,11 +332,11 @@ def _message(role: str, parts: tuple[Part, ...], refusals: Refusals) -> Json:
     return message
 
 
-def _tool_call(call: ToolCall, refusals: Refusals) -> Json:
+def _tool_call(call: ToolCall, refusals: FieldFilter) -> Json:
     # Google's servers sign their tool calls in this field, and require the signature back.
     signature = {name: call.extra[name] for name in ("extra_content",) if name in call.extra}
     return {
-        **refusals.extra(unsigned(call.extra)),
+        **refusals.extra(strip_signature(call.extra)),
         **signature,
         "id": call.id,
         "type": "function",
@@ -341,7 +344,7 @@ def _tool_call(call: ToolCall, refusals: Refusals) -> Json:
     }
 
 
-def _content(parts: tuple[Part, ...], refusals: Refusals) -> str | list[Json]:
+def _content(parts: tuple[Part, ...], refusals: FieldFilter) -> str | list[Json]:
     """Converts parts to content blocks, or to a string if there is only one plain text part."""
     blocks = [_part(part, refusals) for part in parts]
     if not blocks:
@@ -352,9 +355,9 @@ def _content(parts: tuple[Part, ...], refusals: Refusals) -> str | list[Json]:
     return blocks
 
 
-def _part(part: Part, refusals: Refusals) -> Json:
+def _part(part: Part, refusals: FieldFilter) -> Json:
     if isinstance(part, Text):
-        extra = part.extra if refusals.same_schema else uncited(part.extra)
+        extra = part.extra if refusals.same_schema else strip_citations(part.extra)
         return {**refusals.extra(extra), "type": "text", "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
@@ -366,7 +369,7 @@ def _part(part: Part, refusals: Refusals) -> Json:
     raise refusals.unsupported(str(kind))
 
 
-def _media(media: Media, refusals: Refusals) -> Json:
+def _media(media: Media, refusals: FieldFilter) -> Json:
     rest = dict(media.extra)
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
     extra = dict(refusals.extra(rest))
@@ -384,7 +387,7 @@ def _media(media: Media, refusals: Refusals) -> Json:
     raise refusals.unsupported(f"a {media.kind} by URL")
 
 
-def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
+def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return refusals.tool(tool, OPENAI_CHAT)
     function: Json = {**refusals.extra(tool.extra), "name": tool.name}
@@ -400,7 +403,7 @@ def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
 def _tool_choice(choice: ToolChoice | None) -> str | Json | None:
     if choice is not None and choice.mode == "one":
         return {"type": "function", "function": {"name": choice.name}}
-    return choice_of(choice)
+    return format_tool_choice(choice)
 
 
 def _output(output: OutputFormat | None) -> Json | None:
@@ -419,10 +422,10 @@ def _output(output: OutputFormat | None) -> Json | None:
 def _choice(data: Json) -> Choice:
     reason = str(data.get("finish_reason") or "stop")
     stop = OPENAI_STOPS.get(reason, "other")
-    return Choice(tuple(_parts(_said(data))), stop, reason=reason)
+    return Choice(tuple(_parts(_choice_message(data))), stop, reason=reason)
 
 
-def _said(choice: Json) -> Json:
+def _choice_message(choice: Json) -> Json:
     """Returns a choice's message, wrapping the plain text of a legacy completion."""
     message: Json = choice["message"] if "message" in choice else {"content": choice["text"]}
     return message
@@ -467,11 +470,11 @@ def _read_tool_call(call: Json) -> Part:
     if call.get("function") is None and call.get("type", "function") != "function":
         return Opaque(OPENAI_CHAT, call)
     function = call["function"]
-    id_, extra = call_id(call.get("id")), _without(call, _CALL) or NOTHING
+    id_, extra = call_id(call.get("id")), _omit_keys(call, _CALL_FIELDS) or NOTHING
     return ToolCall(id_, function["name"], function.get("arguments") or "", extra)
 
 
-def _without(data: Json, names: set[str]) -> Json:
+def _omit_keys(data: Json, names: set[str]) -> Json:
     return {name: value for name, value in data.items() if name not in names}
 
 
@@ -492,11 +495,11 @@ class OpenAIReader(StreamReader):
             return []
         chunk = orjson.loads(data)
         if chunk.get("error"):
-            raise failure_in(chunk)
+            raise failure_from_body(chunk)
         events: list[Event] = []
         if not self._started:
             self._started = True
-            events.append(_started(chunk))
+            events.append(_start_event(chunk))
         for choice in chunk.get("choices") or ():
             self._choice(choice, events)
         if self._corrected:
@@ -529,10 +532,10 @@ class OpenAIReader(StreamReader):
             yield RefusalDelta(delta["refusal"], number)
         for call in delta.get("tool_calls") or ():
             yield from self._tool(call, number)
-        pages = tuple(pages_in(delta, _ANYWHERE)) if delta.get("annotations") else ()
+        pages = tuple(pages_in(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
         if pages:
             yield Cited(pages, number)
-        unknown = {k: v for k, v in delta.items() if k not in _DELTA and v not in _EMPTY}
+        unknown = {k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY}
         if unknown:
             yield Unknown(OPENAI_CHAT, unknown, number)
 
@@ -553,7 +556,7 @@ class OpenAIReader(StreamReader):
             used.add(index)
             self._tools[key] = index, id_
             self._correct(call, "id", id_)
-            extra = _without(call, _CALL) or NOTHING
+            extra = _omit_keys(call, _CALL_FIELDS) or NOTHING
             yield ToolStarted(index, id_, function["name"], number, extra)
         self._correct(call, "index", index)
         if function.get("arguments"):
@@ -575,6 +578,6 @@ def _deltas(content: list[Json], number: int) -> Iterator[Event]:
             yield Unknown(OPENAI_CHAT, {"content": [part.data]}, number)
 
 
-def _started(chunk: Json) -> Started:
+def _start_event(chunk: Json) -> Started:
     created = int(chunk.get("created") or 0)
     return Started(str(chunk.get("id") or ""), str(chunk.get("model") or ""), created)

@@ -8,7 +8,7 @@ from itertools import count
 
 import orjson
 
-from tondo.genai_gateway.citations import pages_in, uncited
+from tondo.genai_gateway.citations import pages_in, strip_citations
 from tondo.genai_gateway.conversation import (
     NOTHING,
     OPENAI_RESPONSES,
@@ -44,20 +44,20 @@ from tondo.genai_gateway.events import (
 )
 from tondo.genai_gateway.providers.adapter import (
     Call,
-    Refusals,
+    FieldFilter,
     StreamReader,
     is_sealed,
-    unsigned,
+    strip_signature,
     without_none,
 )
-from tondo.genai_gateway.providers.failures import failure_in
+from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
 from tondo.genai_gateway.usage_words import RESPONSES, openai_usage
-from tondo.genai_gateway.words import choice_of, data_url
+from tondo.genai_gateway.words import data_url, format_tool_choice
 
 # Items that are complete without their ids.
-_BY_CONTENT = frozenset({"message", "function_call", "function_call_output"})
-_STOP_OF: dict[str, StopReason] = {"content_filter": "filter", "max_output_tokens": "length"}
+_SELF_CONTAINED_TYPES = frozenset({"message", "function_call", "function_call_output"})
+_STOP_REASONS: dict[str, StopReason] = {"content_filter": "filter", "max_output_tokens": "length"}
 
 
 class ResponsesAdapter(OpenAIAdapter):
@@ -68,8 +68,8 @@ class ResponsesAdapter(OpenAIAdapter):
 
     def chat(self, request: ChatRequest, model: str) -> Call:
         if request.schema == OPENAI_RESPONSES and request.document:
-            return _amended(request, model)
-        refusals = Refusals(self.name, request.schema == OPENAI_RESPONSES)
+            return _passthrough_call(request, model)
+        refusals = FieldFilter(self.name, request.schema == OPENAI_RESPONSES)
         refusals.refuse("top_k", request.top_k is not None)
         refusals.refuse("stop", request.stop)
         refusals.refuse("n", request.choices > 1)
@@ -87,7 +87,7 @@ class ResponsesAdapter(OpenAIAdapter):
             "top_p": request.top_p,
             "parallel_tool_calls": request.parallel_tools,
             "tools": [_tool(tool, refusals) for tool in request.tools] or None,
-            "tool_choice": choice_of(request.tool_choice),
+            "tool_choice": format_tool_choice(request.tool_choice),
             "text": text_config or None,
             "reasoning": reasoning or None,
             "user": request.user or None,
@@ -100,7 +100,7 @@ class ResponsesAdapter(OpenAIAdapter):
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error") or body.get("status") == "failed":
-            raise failure_in(body)
+            raise failure_from_body(body)
         parts = tuple(part for item in body["output"] for part in _read_item(item))
         stop, reason = stop_of(body)
         if stop == "stop" and any(isinstance(part, ToolCall) for part in parts):
@@ -114,7 +114,7 @@ class ResponsesAdapter(OpenAIAdapter):
         return ResponsesReader()
 
 
-def _amended(request: ChatRequest, model: str) -> Call:
+def _passthrough_call(request: ChatRequest, model: str) -> Call:
     """Builds a call from the client's request, dropping items the provider would reject."""
     document = dict(request.document)
     document |= {"model": model, "store": document.get("store") or False}
@@ -123,33 +123,33 @@ def _amended(request: ChatRequest, model: str) -> Call:
     items = document["input"]
     if not isinstance(items, list):
         return Call("/responses", document)
-    readable = [item for item in items if not _is_sealed_elsewhere(item)]
-    document["input"] = readable if document["store"] else list(_unstored(readable))
-    document["input"] = [unsigned(item) for item in document["input"]]
+    readable = [item for item in items if not _has_foreign_signature(item)]
+    document["input"] = readable if document["store"] else list(_drop_references(readable))
+    document["input"] = [strip_signature(item) for item in document["input"]]
     return Call(
         "/responses", document, ignored=("reasoning",) if len(readable) < len(items) else ()
     )
 
 
-def _is_sealed_elsewhere(item: Json) -> bool:
+def _has_foreign_signature(item: Json) -> bool:
     """Whether an item has another provider's signature, which the gateway encodes as JSON."""
     return str(item.get("encrypted_content") or "").startswith("{")
 
 
-def _unstored(items: list[Json]) -> Iterator[Json]:
+def _drop_references(items: list[Json]) -> Iterator[Json]:
     """Yields the items without references to unstored items, which the provider rejects.
 
     A reasoning item that includes its content keeps its ID, because the schema requires one.
     """
     for item in items:
         kind = item.get("type", "message")
-        if kind in _BY_CONTENT:
+        if kind in _SELF_CONTAINED_TYPES:
             item = {name: value for name, value in item.items() if name != "id"}
         if kind != "reasoning" or item.get("encrypted_content") or item.get("content"):
             yield item
 
 
-def _items(message: Message, refusals: Refusals) -> Iterator[Json]:
+def _items(message: Message, refusals: FieldFilter) -> Iterator[Json]:
     """The items of a message: text and media together, tool calls and results separately."""
     extra = refusals.extra(message.extra)
     content: list[Json] = []
@@ -166,11 +166,11 @@ def _items(message: Message, refusals: Refusals) -> Iterator[Json]:
         yield {**extra, "role": message.role, "content": content}
 
 
-def _item(part: Part, refusals: Refusals) -> Json | None:
+def _item(part: Part, refusals: FieldFilter) -> Json | None:
     """The item for a part; None if the part belongs in a message, or is dropped."""
     if isinstance(part, ToolCall):
         call = {"call_id": part.id, "name": part.name, "arguments": part.arguments}
-        return {**refusals.extra(unsigned(part.extra)), "type": "function_call", **call}
+        return {**refusals.extra(strip_signature(part.extra)), "type": "function_call", **call}
     if isinstance(part, ToolResult):
         if any(not isinstance(inner, Text) for inner in part.parts):
             raise refusals.unsupported("a tool result that is not text")
@@ -188,22 +188,22 @@ def _item(part: Part, refusals: Refusals) -> Json | None:
     return None
 
 
-def _content(part: Part, role: str, refusals: Refusals) -> Json:
+def _content(part: Part, role: str, refusals: FieldFilter) -> Json:
     if isinstance(part, Text):
         kind = "output_text" if role == "assistant" else "input_text"
-        extra = part.extra if refusals.same_schema else uncited(part.extra)
+        extra = part.extra if refusals.same_schema else strip_citations(part.extra)
         return {**refusals.extra(extra), "type": kind, "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     if isinstance(part, Media) and part.kind != "audio" and (part.kind == "image" or part.data):
-        return _medium(part, refusals)
+        return _media(part, refusals)
     if isinstance(part, Opaque) and part.schema == OPENAI_RESPONSES:
         return part.data
     kind = part.kind if isinstance(part, Media) else type(part).__name__
     raise refusals.unsupported(kind)
 
 
-def _medium(media: Media, refusals: Refusals) -> Json:
+def _media(media: Media, refusals: FieldFilter) -> Json:
     rest = dict(media.extra)
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
     extra = refusals.extra(rest)
@@ -214,7 +214,7 @@ def _medium(media: Media, refusals: Refusals) -> Json:
     return {**extra, "type": "input_file", **file}
 
 
-def _tool(tool: Tool | Opaque, refusals: Refusals) -> Json:
+def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
         return refusals.tool(tool, OPENAI_RESPONSES)
     data: Json = {**refusals.extra(tool.extra), "type": "function", "name": tool.name}
@@ -258,7 +258,7 @@ def stop_of(response: Json) -> tuple[StopReason, str]:
     """Returns a response's stop reason, ignoring tool calls, and the provider's raw reason."""
     reason = (response.get("incomplete_details") or {}).get("reason")
     if reason:
-        return _STOP_OF.get(str(reason), "other"), str(reason)
+        return _STOP_REASONS.get(str(reason), "other"), str(reason)
     status = str(response.get("status") or "completed")
     return ("stop" if status == "completed" else "other"), status
 
@@ -282,13 +282,13 @@ class ResponsesReader(StreamReader):
             self._length += len(body["delta"])
             yield TextDelta(body["delta"])
         elif kind == "response.function_call_arguments.delta":
-            yield ToolDelta(self._tools[_place(body)], body["delta"])
+            yield ToolDelta(self._tools[_item_key(body)], body["delta"])
         elif kind == "response.created":
             response = body["response"]
             created = int(response.get("created_at") or 0)
             yield Started(str(response["id"]), str(response.get("model") or ""), created)
         elif kind in ("error", "response.failed"):
-            raise failure_in(_error_of(body))
+            raise failure_from_body(_normalize_error(body))
         else:
             yield from self._other_events(kind, body)
 
@@ -315,7 +315,7 @@ class ResponsesReader(StreamReader):
     def _item(self, body: Json) -> Iterator[Event]:
         item = body["item"]
         if item["type"] == "function_call":
-            number = self._tools[_place(body)] = len(self._tools)
+            number = self._tools[_item_key(body)] = len(self._tools)
             yield ToolStarted(number, item["call_id"], item["name"])
             if item.get("arguments"):
                 yield ToolDelta(number, item["arguments"])
@@ -349,7 +349,7 @@ class _Numbering:
         return {**indexes, **body}
 
 
-def _place(body: Json) -> int | str:
+def _item_key(body: Json) -> int | str:
     """Returns an item's output index, or its ID if the server sends no indexes."""
     number: int | None = body.get("output_index")
     return _item_id(body) if number is None else number
@@ -368,7 +368,7 @@ def _is_streamed(item: Json) -> bool:
     return item["type"] in ("message", "function_call")
 
 
-def _error_of(body: Json) -> Json:
+def _normalize_error(body: Json) -> Json:
     """Converts an error event to the error format used by the other schemas."""
     error = body.get("error") or (body.get("response") or {}).get("error") or body
     return {"error": {**error, "type": error.get("code") or error.get("type")}}

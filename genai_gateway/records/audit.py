@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tondo.genai_gateway.errors import Unavailable
 from tondo.genai_gateway.records.chain import Verdict, chained_line, last_line, verify_audit
-from tondo.genai_gateway.records.record import Record, Recorder
+from tondo.genai_gateway.records.record import ExchangeRecord, Recorder
 from tondo.genai_gateway.records.refusals import RefusalMerger
 
 _MAX_PENDING = 10_000
@@ -32,7 +32,7 @@ class AuditFile(Recorder):
         self._waiting: deque[bytes] = deque()
         self._refusals = RefusalMerger()
 
-    def record(self, record: Record) -> None:
+    def record(self, record: ExchangeRecord) -> None:
         if not self._refusals.absorbs(record):
             self._append(record)
 
@@ -40,7 +40,7 @@ class AuditFile(Recorder):
         for record in self._refusals.due(now):
             self._append(record)
 
-    def _append(self, record: Record) -> None:
+    def _append(self, record: ExchangeRecord) -> None:
         self._hash, line = chained_line(self._hash, record.data())
         self._waiting.append(line)
         self._write()

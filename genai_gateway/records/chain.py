@@ -11,21 +11,21 @@ from typing import Any
 
 import orjson
 
-_START = "0" * 64
+_INITIAL_HASH = "0" * 64
 _LINE = re.compile(rb'\{"hash":"([0-9a-f]{64})","record":(.*)\}\n?')
-_TAIL = 1 << 16
+_TAIL_BYTES = 1 << 16
 
 
 def chained_line(previous_hash: str, record: Any) -> tuple[str, bytes]:
     """Returns a record's hash and log line, given the previous record's hash."""
     body = orjson.dumps(record, option=orjson.OPT_SORT_KEYS).decode()
-    digest = _chained(previous_hash, body)
+    digest = _chain_hash(previous_hash, body)
     return digest, f'{{"hash":"{digest}","record":{body}}}\n'.encode()
 
 
 def last_line(descriptor: int, size: int | None = None) -> tuple[str, int]:
     """Returns the hash and end offset of the last complete line, within ``size`` bytes if set."""
-    size, length = os.fstat(descriptor).st_size if size is None else size, _TAIL
+    size, length = os.fstat(descriptor).st_size if size is None else size, _TAIL_BYTES
     while True:
         start = max(0, size - length)
         lines = os.pread(descriptor, size - start, start).splitlines(keepends=True)
@@ -34,10 +34,10 @@ def last_line(descriptor: int, size: int | None = None) -> tuple[str, int]:
             break
         length *= 2
     if not complete_lines:
-        return _START, 0
+        return _INITIAL_HASH, 0
     end = size - (len(lines[-1]) if lines[-1] is not complete_lines[-1] else 0)
     match = _LINE.fullmatch(complete_lines[-1])
-    return (match[1].decode() if match else _START), end
+    return (match[1].decode() if match else _INITIAL_HASH), end
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,16 +55,16 @@ class Verdict:
 
 def verify_audit(path: Path) -> Verdict:
     """Verifies an audit log's hash chain from the first record."""
-    previous_hash, count = _START, 0
+    previous_hash, count = _INITIAL_HASH, 0
     with path.open("rb") as file:
         for count, line in enumerate(file, start=1):
             entry = _LINE.fullmatch(line)
             digest, body = entry.groups() if entry else (b"", b"")
-            if digest.decode() != _chained(previous_hash, body.decode("utf-8", "replace")):
+            if digest.decode() != _chain_hash(previous_hash, body.decode("utf-8", "replace")):
                 return Verdict(count - 1, count)
             previous_hash = digest.decode()
     return Verdict(count)
 
 
-def _chained(previous_hash: str, body: str) -> str:
+def _chain_hash(previous_hash: str, body: str) -> str:
     return hashlib.sha256(f"{previous_hash}{body}".encode()).hexdigest()

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Protocol
 
-from tondo.genai_gateway.records.record import ANSWERED, Record, Recorder
+from tondo.genai_gateway.records.record import ANSWERED, ExchangeRecord, Recorder
 
 REQUESTS = "tondo_llm_requests_total"
 TOKENS = "tondo_llm_tokens_total"
@@ -17,7 +17,7 @@ RETRIES = "tondo_llm_retries_total"
 DURATION = "tondo_llm_duration_ms"
 FIRST_TOKEN = "tondo_llm_time_to_first_token_ms"
 INTER_TOKEN = "tondo_llm_inter_token_ms"
-_MOST_VALUES = 1_000
+_MAX_SAMPLES = 1_000
 _Key = tuple[str, tuple[tuple[str, str], ...]]
 
 
@@ -60,10 +60,10 @@ class MetricsRecorder(Recorder):
 
     def _observe(self, name: str, value: float, labels: Mapping[str, str]) -> None:
         values = self._values[name, tuple(labels.items())]
-        if len(values) < _MOST_VALUES:
+        if len(values) < _MAX_SAMPLES:
             values.append(value)
 
-    def record(self, record: Record) -> None:
+    def record(self, record: ExchangeRecord) -> None:
         model = {"model": record.model, "served": record.served}
         by_project = {**model, "project": record.project}
         outcome = {"surface": record.surface, "outcome": record.outcome, "cache": record.cache}
@@ -77,7 +77,7 @@ class MetricsRecorder(Recorder):
         self._observe_latencies(record, model)
         self._count_findings(record)
 
-    def _observe_latencies(self, record: Record, model: dict[str, str]) -> None:
+    def _observe_latencies(self, record: ExchangeRecord, model: dict[str, str]) -> None:
         if record.outcome != ANSWERED:
             return
         self._observe(DURATION, (record.finished - record.at) / 1_000, model)
@@ -86,7 +86,7 @@ class MetricsRecorder(Recorder):
             interval_ms = (record.finished - record.first_token) / (record.events - 1) / 1_000
             self._observe(INTER_TOKEN, interval_ms, model)
 
-    def _count_findings(self, record: Record) -> None:
+    def _count_findings(self, record: ExchangeRecord) -> None:
         scanned = record.scanned or {}
         for name, count in scanned.get("found", {}).items():
             # The name of a topic may contain slashes.

@@ -18,12 +18,12 @@ from tondo.genai_gateway.events import CONTENT, Native, Stream
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.keys import Caller
 
-_LONGEST_TRACE = 64
+_MAX_TRACE_LENGTH = 64
 ANSWERED, REFUSED, LIMITED, FAILED, LEFT = "answered", "refused", "limited", "failed", "left"
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ExchangeRecord:
     """The metadata of one exchange. Times are UTC microseconds.
 
     ``outcome`` is answered, refused, limited, failed, or left (the client disconnected).
@@ -63,10 +63,12 @@ class Record:
         return {**fields, "usage": usage}
 
 
-def record_of(exchange: Exchange, outcome: str, error: str, finished: int, events: int) -> Record:
+def build_record(
+    exchange: Exchange, outcome: str, error: str, finished: int, events: int
+) -> ExchangeRecord:
     """The record of a finished exchange."""
     caller, request, report = exchange.caller, exchange.request, exchange.report
-    return Record(
+    return ExchangeRecord(
         id=exchange.id,
         at=exchange.started,
         finished=finished,
@@ -89,14 +91,14 @@ def record_of(exchange: Exchange, outcome: str, error: str, finished: int, event
         estimated=exchange.estimated,
         events=events,
         prompt=exchange.prompt,
-        trace=exchange.headers.get("traceparent", "")[:_LONGEST_TRACE],
+        trace=exchange.headers.get("traceparent", "")[:_MAX_TRACE_LENGTH],
     )
 
 
 class Recorder(Protocol):
     """Receives records: the audit log, metrics or traces."""
 
-    def record(self, record: Record) -> None:
+    def record(self, record: ExchangeRecord) -> None:
         """Receives one record; must neither block nor raise."""
         ...
 
@@ -109,14 +111,14 @@ class Recorder(Protocol):
         return
 
 
-class Recorded:
+class RecordingLayer:
     """Writes a record of every exchange."""
 
     def __init__(self, inner: Handler, recorders: Sequence[Recorder], clock: Clock) -> None:
         self._inner = inner
         self._recorders = tuple(recorders)
         self._clock = clock
-        self._anonymous: Record | None = None
+        self._anonymous: ExchangeRecord | None = None
         self._next = 0
 
     async def __call__(self, exchange: Exchange) -> Reply:
@@ -131,14 +133,14 @@ class Recorded:
             exchange.first_token = self._clock.now()
             self._write(exchange)
             return reply
-        return self._watched(exchange, reply)
+        return self._track_stream(exchange, reply)
 
     def refused(self, exchange: Exchange, error: GatewayError) -> GatewayError:
         """Records an exchange that was rejected before it started, and returns the error."""
         self._write(exchange, error)
         return error
 
-    def turned_away(
+    def record_rejected_request(
         self, request_id: str, surface: str, caller: Caller | None, error: GatewayError
     ) -> None:
         """Records a request that was rejected before an exchange was created.
@@ -147,7 +149,7 @@ class Recorded:
         ``attempts``, so that they cannot fill the disk.
         """
         now = self._clock.now()
-        record = Record(
+        record = ExchangeRecord(
             id=request_id,
             at=now,
             finished=now,
@@ -182,7 +184,7 @@ class Recorded:
                 recorder.record(record)
 
     @contextmanager
-    def watching(self, exchange: Exchange) -> Iterator[None]:
+    def track(self, exchange: Exchange) -> Iterator[None]:
         """Records a request that bypasses the layers, such as an embedding or a token count."""
         try:
             self._check()
@@ -192,7 +194,7 @@ class Recorded:
             raise
         self._write(exchange)
 
-    async def _watched(self, exchange: Exchange, stream: Stream) -> Stream:
+    async def _track_stream(self, exchange: Exchange, stream: Stream) -> Stream:
         count, error = 0, None
         try:
             async for events in stream:
@@ -217,7 +219,7 @@ class Recorded:
     ) -> None:
         name = type(error).__name__ if error is not None else ""
         now = self._clock.now()
-        record = record_of(exchange, _outcome(error), name, now, events)
+        record = build_record(exchange, _outcome(error), name, now, events)
         for recorder in self._recorders:
             recorder.record(record)
 

@@ -6,9 +6,9 @@ from collections import Counter
 from dataclasses import replace
 
 from tondo.genai_gateway.clock import SECOND
-from tondo.genai_gateway.records.record import REFUSED, Record
+from tondo.genai_gateway.records.record import REFUSED, ExchangeRecord
 
-MOST_PER_DAY = 500
+MAX_PER_DAY = 500
 _MINUTE = 60 * SECOND
 _DAY = 24 * 60 * _MINUTE
 
@@ -21,15 +21,15 @@ class RefusalMerger:
 
     def __init__(self) -> None:
         self._day, self._counts = 0, Counter[str]()
-        self._merged: dict[str, Record] = {}
+        self._merged: dict[str, ExchangeRecord] = {}
 
-    def absorbs(self, record: Record) -> bool:
+    def absorbs(self, record: ExchangeRecord) -> bool:
         """Merges a record if its key is over the limit, and returns whether it was merged."""
         if record.outcome != REFUSED or (record.model and record.error != "Forbidden"):
             return False  # guardrails have findings to report
         if record.at // _DAY > self._day:
             self._day, self._counts = record.at // _DAY, Counter()
-        if self._counts[record.key] < MOST_PER_DAY:
+        if self._counts[record.key] < MAX_PER_DAY:
             self._counts[record.key] += 1
             return False
         first = self._merged.get(record.key) or replace(record, attempts=0)
@@ -37,7 +37,7 @@ class RefusalMerger:
         self._merged[record.key] = replace(first, attempts=attempts, finished=record.finished)
         return True
 
-    def due(self, now: int | None) -> list[Record]:
+    def due(self, now: int | None) -> list[ExchangeRecord]:
         """Removes and returns merged records at least a minute old, or all if ``now`` is None."""
         merged = self._merged.items()
         keys = [key for key, record in merged if now is None or now >= record.at + _MINUTE]

@@ -13,7 +13,7 @@ from opentelemetry.trace import SpanKind, StatusCode, Tracer
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from tondo.genai_gateway.config import ProviderConfig
-from tondo.genai_gateway.records.record import ANSWERED, Record, Recorder
+from tondo.genai_gateway.records.record import ANSWERED, ExchangeRecord, Recorder
 
 _NS_PER_US = 1_000
 OPERATION = "gen_ai.operation.name"
@@ -32,9 +32,9 @@ _OPERATIONS = {
     "embeddings": "embeddings",
     "count": "count_tokens",
 }
-_CLIENTS = TraceContextTextMapPropagator()
+_PROPAGATOR = TraceContextTextMapPropagator()
 # The conventional names of providers, by their domains.
-_BY_HOST = {
+_PROVIDERS_BY_HOST = {
     "openai.azure.com": "azure.ai.openai",
     "services.ai.azure.com": "azure.ai.inference",
     "openai.com": "openai",
@@ -64,11 +64,11 @@ class SpanRecorder(Recorder):
         self._tracer = tracer or trace.get_tracer("tondo.llm")
         self._providers = providers or {}
 
-    def record(self, record: Record) -> None:
+    def record(self, record: ExchangeRecord) -> None:
         operation = _OPERATIONS.get(record.surface, "chat")
         span = self._tracer.start_span(
             f"{operation} {record.model}",
-            context=_CLIENTS.extract({"traceparent": record.trace}) if record.trace else None,
+            context=_PROPAGATOR.extract({"traceparent": record.trace}) if record.trace else None,
             kind=SpanKind.CLIENT,
             start_time=record.at * _NS_PER_US,
         )
@@ -119,12 +119,12 @@ def open_tracer(url: str) -> Tracer:
     return provider.get_tracer("tondo.llm")
 
 
-def _first_token_ms(record: Record) -> float:
+def _first_token_ms(record: ExchangeRecord) -> float:
     return max(record.first_token - record.at, 0) / _NS_PER_US
 
 
 def conventional_name(provider: ProviderConfig) -> str:
     """Returns a provider's OpenTelemetry name, falling back to its configured name."""
     host = f".{urlsplit(provider.base_url).hostname or ''}"
-    names = (name for domain, name in _BY_HOST.items() if host.endswith(f".{domain}"))
+    names = (name for domain, name in _PROVIDERS_BY_HOST.items() if host.endswith(f".{domain}"))
     return next(names, provider.name)

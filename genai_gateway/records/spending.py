@@ -14,21 +14,21 @@ import orjson
 from tondo.genai_gateway.clock import SECOND
 from tondo.genai_gateway.conversation import Json
 
-BY = ("day", "project", "key", "user", "model", "served")
+GROUP_COLUMNS = ("day", "project", "key", "user", "model", "served")
 """The columns that spending can be grouped by. ``served`` is the provider and its model."""
 _SUMS = ("requests", "input_tokens", "output_tokens", "nano_usd")
 _DAY = 86_400 * SECOND
-_AT_ONCE = 32 * 1024 * 1024
+_CHUNK_BYTES = 32 * 1024 * 1024
 _TABLES = f"""
 create table if not exists read_until (file text primary key, place integer not null);
 create table if not exists spent (
-    {", ".join(f"{name} {'integer' if name == 'day' else 'text'} not null" for name in BY)},
+    {", ".join(f"{key} {'integer' if key == 'day' else 'text'} not null" for key in GROUP_COLUMNS)},
     {", ".join(f"{name} integer not null" for name in _SUMS)},
-    primary key ({", ".join(BY)})
+    primary key ({", ".join(GROUP_COLUMNS)})
 ) without rowid;
 """
 _ADD = f"""
-insert into spent values ({", ".join("?" * (len(BY) + len(_SUMS)))})
+insert into spent values ({", ".join("?" * (len(GROUP_COLUMNS) + len(_SUMS)))})
 on conflict do update set {", ".join(f"{name} = {name} + excluded.{name}" for name in _SUMS)}
 """
 
@@ -53,7 +53,7 @@ class Spending:
         """
         if not self._audit.exists():
             return []
-        names = ", ".join(name for name in BY if name in by)
+        names = ", ".join(name for name in GROUP_COLUMNS if name in by)
         sums = ", ".join(f"sum({name}) as {name}" for name in _SUMS)
         order = f"{'day, ' if 'day' in by else ''}nano_usd desc, requests desc"
         where = "day >= ?"
@@ -62,40 +62,43 @@ class Spending:
         query = f"select {names}, {sums} from spent where {where} group by {names} order by {order}"
         with closing(sqlite3.connect(self._path, timeout=30, isolation_level=None)) as db:
             db.executescript(_TABLES)
-            self._follow(db)
+            self._catch_up(db)
             db.row_factory = sqlite3.Row
             return [dict(row) for row in db.execute(query, (since // _DAY, *(projects or ())))]
 
-    def _follow(self, db: sqlite3.Connection) -> None:
+    def _catch_up(self, db: sqlite3.Connection) -> None:
         """Adds new audit log records to the totals."""
         for log in sorted(self._audit.glob("*.jsonl")):
             size = log.stat().st_size
             # Reread the offset in the transaction, or two readers could add the same records.
-            while self._place(db, log) < size:
+            while self._read_offset(db, log) < size:
                 db.execute("begin immediate")
-                offset = self._place(db, log)
+                offset = self._read_offset(db, log)
                 with log.open("rb") as records:
                     records.seek(offset)
-                    lines = records.read(_AT_ONCE)
+                    lines = records.read(_CHUNK_BYTES)
                 complete_lines = lines[: lines.rfind(b"\n") + 1]
-                db.executemany(_ADD, _sums_of(complete_lines))
+                db.executemany(_ADD, _aggregate(complete_lines))
                 offset += len(complete_lines)
                 db.execute("insert or replace into read_until values (?, ?)", (log.name, offset))
                 db.execute("commit")
                 if not complete_lines:
                     break
 
-    def _place(self, db: sqlite3.Connection, log: Path) -> int:
+    def _read_offset(self, db: sqlite3.Connection, log: Path) -> int:
         row = db.execute("select place from read_until where file = ?", (log.name,)).fetchone()
         return int(row[0]) if row else 0
 
 
-def _sums_of(lines: bytes) -> Iterator[tuple[Any, ...]]:
+def _aggregate(lines: bytes) -> Iterator[tuple[Any, ...]]:
     sums: defaultdict[tuple[Any, ...], list[int]] = defaultdict(lambda: [0] * len(_SUMS))
     for line in lines.splitlines():
         try:
             record = orjson.loads(line)["record"]
-            key, usage = (record["at"] // _DAY, *(record[name] for name in BY[1:])), record["usage"]
+            key, usage = (
+                (record["at"] // _DAY, *(record[name] for name in GROUP_COLUMNS[1:])),
+                record["usage"],
+            )
             amounts = 1, usage["input"], usage["output"], record["cost_nano_usd"]
         except (orjson.JSONDecodeError, KeyError, TypeError):
             continue  # `tondo llm audit` reports corrupt records

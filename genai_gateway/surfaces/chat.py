@@ -48,12 +48,12 @@ from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import data_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
 from tondo.genai_gateway.usage_words import openai_counts
-from tondo.genai_gateway.words import MODE_OF, finish_of, split_data_url
+from tondo.genai_gateway.words import TOOL_MODES, openai_finish_reason, split_data_url
 
-MOST_CHOICES = 128
+MAX_CHOICES = 128
 _END = b"]}\n\n"
 # The message field for signed reasoning. Other gateways use the same name.
-SEALED = "thinking_blocks"
+THINKING_BLOCKS = "thinking_blocks"
 
 
 class ChatSurface(Surface):
@@ -84,7 +84,7 @@ class ChatSurface(Surface):
             top_p=fields.number("top_p", most=1.0),
             stop=read_stop(fields),
             seed=fields.integer("seed"),
-            choices=fields.integer("n", least=1, most=MOST_CHOICES) or 1,
+            choices=fields.integer("n", least=1, most=MAX_CHOICES) or 1,
             output=output,
             effort=fields.optional_text("reasoning_effort"),
             stream=bool(fields.flag("stream")),
@@ -117,7 +117,7 @@ def _message(fields: Fields) -> Message:
         call = fields.text("tool_call_id")
         parts: tuple[Part, ...] = (ToolResult(call, _content(fields)),)
     elif role == "assistant":
-        parts = (*_sealed(fields), *_content(fields), *_refusal(fields))
+        parts = (*_read_thinking_blocks(fields), *_content(fields), *_refusal(fields))
         parts += tuple(map(_tool_call, fields.each("tool_calls", [])))
     elif role in ("system", "developer", "user"):
         parts = _content(fields)
@@ -178,15 +178,15 @@ def _image(fields: Fields, part_extra: Json) -> Media:
     return Media("image", media_type=split[0], data=split[1], extra=extra)
 
 
-def _sealed(fields: Fields) -> list[Part]:
+def _read_thinking_blocks(fields: Fields) -> list[Part]:
     """Parses signed reasoning that the gateway returned to the client in an earlier turn."""
-    blocks = fields.each(SEALED, [])
+    blocks = fields.each(THINKING_BLOCKS, [])
     if blocks:
         fields.any("reasoning_content")
-    return [_thoughts(block) for block in blocks]
+    return [_read_thinking_block(block) for block in blocks]
 
 
-def _thoughts(fields: Fields) -> Part:
+def _read_thinking_block(fields: Fields) -> Part:
     if fields.text("type") == "thinking":
         return Reasoning(fields.text("thinking"), fields.text("signature", ""))
     return Opaque(ANTHROPIC, fields.data)
@@ -223,8 +223,8 @@ def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     """The choice, or the value as an extra field if it exists only in this schema."""
     if value is None:
         return None, {}
-    if isinstance(value, str) and value in MODE_OF:
-        return ToolChoice(MODE_OF[value]), {}
+    if isinstance(value, str) and value in TOOL_MODES:
+        return ToolChoice(TOOL_MODES[value]), {}
     if isinstance(value, dict) and value.get("type") == "function":
         choice = Fields(value, "tool_choice")
         choice.any("type")
@@ -287,7 +287,10 @@ def read_stop(fields: Fields) -> tuple[str, ...]:
 
 
 def _choice(index: int, choice: Choice) -> Json:
-    message, reason = _answer_message(choice.parts), finish_of(choice.stop, choice.reason)
+    message, reason = (
+        _answer_message(choice.parts),
+        openai_finish_reason(choice.stop, choice.reason),
+    )
     return {"index": index, "message": message, "finish_reason": reason}
 
 
@@ -307,7 +310,7 @@ def _answer_message(parts: tuple[Part, ...]) -> Json:
         data["reasoning_content"] = reasoning
     sealed = [block for part in parts if (block := _sealed_reasoning(part)) is not None]
     if sealed:
-        data[SEALED] = sealed
+        data[THINKING_BLOCKS] = sealed
     if calls:
         data["tool_calls"] = calls
     pages = [page.chat_annotation() for page in _pages(parts)]
@@ -370,14 +373,14 @@ class ChatWriter(StreamWriter):
             self._usage = event.usage
             return b""
         if isinstance(event, Unknown) and event.schema != OPENAI_CHAT:
-            return self._redacted(event)
+            return self._redacted_chunk(event)
         sealed = b""
         if isinstance(event, ReasoningDelta):
             thoughts = self._thoughts.setdefault(event.choice, [])
             thoughts.append(event.text)
             if event.signature:
                 part = Reasoning("".join(thoughts), event.signature)
-                sealed, self._thoughts[event.choice] = self._sealed(part, event.choice), []
+                sealed, self._thoughts[event.choice] = self._thinking_chunk(part, event.choice), []
         return self._chunk(event) + sealed
 
     def end(self) -> bytes:
@@ -387,15 +390,17 @@ class ChatWriter(StreamWriter):
             usage = data_event(orjson.dumps(data))
         return usage + b"data: [DONE]\n\n"
 
-    def _redacted(self, event: Unknown) -> bytes:
+    def _redacted_chunk(self, event: Unknown) -> bytes:
         """Encodes Anthropic's encrypted reasoning, and drops other schema-specific events."""
         block = event.data.get("content_block")
-        return self._sealed(Opaque(event.schema, block)) if isinstance(block, dict) else b""
+        return self._thinking_chunk(Opaque(event.schema, block)) if isinstance(block, dict) else b""
 
-    def _sealed(self, part: Part, choice: int = 0) -> bytes:
+    def _thinking_chunk(self, part: Part, choice: int = 0) -> bytes:
         """Encodes signed or encrypted reasoning as one block, so clients need not assemble it."""
         block = _sealed_reasoning(part)
-        return self._chunk(Unknown(OPENAI_CHAT, {SEALED: [block]}, choice)) if block else b""
+        return (
+            self._chunk(Unknown(OPENAI_CHAT, {THINKING_BLOCKS: [block]}, choice)) if block else b""
+        )
 
     def _start(self, event: Started) -> bytes:
         self._head = {
@@ -410,7 +415,7 @@ class ChatWriter(StreamWriter):
     def _chunk(self, event: Event) -> bytes:
         index, finish = getattr(event, "choice", 0), None
         if isinstance(event, Finished):
-            finish = finish_of(event.stop, event.reason)
+            finish = openai_finish_reason(event.stop, event.reason)
         first: Json = {}
         if index not in self._started_choices:
             self._started_choices.add(index)

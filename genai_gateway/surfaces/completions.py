@@ -20,12 +20,12 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.events import Event, Finished, Started, TextDelta, UsageReported
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import data_event
-from tondo.genai_gateway.surfaces.chat import MOST_CHOICES, ChatWriter, read_stop
+from tondo.genai_gateway.surfaces.chat import MAX_CHOICES, ChatWriter, read_stop
 from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.usage_words import openai_counts
-from tondo.genai_gateway.words import finish_of
+from tondo.genai_gateway.words import openai_finish_reason
 
-_SEVERAL = "a prompt that is not one text"
+_UNSUPPORTED_PROMPT = "a prompt that is not one text"
 
 
 class CompletionsSurface(Surface):
@@ -42,8 +42,12 @@ class CompletionsSurface(Surface):
         options = fields.inner("stream_options", {})
         prompts = _prompts(fields)
         # Only a single string prompt can be translated to a chat request.
-        extra = {} if len(prompts) == 1 and isinstance(prompts[0], Text) else {_SEVERAL: True}
-        choices = fields.integer("n", least=1, most=MOST_CHOICES) or 1
+        extra = (
+            {}
+            if len(prompts) == 1 and isinstance(prompts[0], Text)
+            else {_UNSUPPORTED_PROMPT: True}
+        )
+        choices = fields.integer("n", least=1, most=MAX_CHOICES) or 1
         # Extra candidates would be generated and billed, but never returned.
         fields.integer("best_of", most=choices)
         return ChatRequest(
@@ -59,13 +63,13 @@ class CompletionsSurface(Surface):
             stream=bool(fields.flag("stream")),
             stream_usage=bool(options.flag("include_usage")),
             user=fields.text("user", ""),
-            extra=_effective(fields.rest()) | options.rest() | extra,
+            extra=_active_settings(fields.rest()) | options.rest() | extra,
             document=body,
         )
 
     def answer(self, answer: Answer, request: ChatRequest) -> Json:
         choices = [
-            _choice(n, _text(choice), finish_of(choice.stop, choice.reason))
+            _choice(n, _text(choice), openai_finish_reason(choice.stop, choice.reason))
             for n, choice in enumerate(answer.choices)
         ]
         data = {**_head(answer.id, answer.created_s, answer.model), "choices": choices}
@@ -84,7 +88,9 @@ class CompletionsWriter(ChatWriter):
         if isinstance(event, TextDelta):
             return self._encode(_choice(event.choice, event.text, None))
         if isinstance(event, Finished):
-            return self._encode(_choice(event.choice, "", finish_of(event.stop, event.reason)))
+            return self._encode(
+                _choice(event.choice, "", openai_finish_reason(event.stop, event.reason))
+            )
         if isinstance(event, Started):
             self._head = _head(event.id, event.created_s, event.model)
         elif isinstance(event, UsageReported):
@@ -104,10 +110,10 @@ def _prompts(fields: Fields) -> list[Part]:
         prompt = [prompt]
     if not isinstance(prompt, list) or not prompt:
         raise fields.wrong("prompt", "a string or a list of strings", prompt)
-    return [_read(each, fields) for each in prompt]
+    return [_read_prompt(each, fields) for each in prompt]
 
 
-def _read(prompt: Any, fields: Fields) -> Part:
+def _read_prompt(prompt: Any, fields: Fields) -> Part:
     if isinstance(prompt, str):
         return Text(prompt)
     if _is_tokens(prompt):
@@ -119,7 +125,7 @@ def _is_tokens(prompt: Any) -> bool:
     return isinstance(prompt, list) and bool(prompt) and all(type(each) is int for each in prompt)
 
 
-def _effective(settings: Json) -> Json:
+def _active_settings(settings: Json) -> Json:
     """Drops disabled settings, which clients send even though they have no effect."""
     return {name: value for name, value in settings.items() if value or name == "logprobs"}
 

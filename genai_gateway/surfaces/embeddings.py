@@ -10,7 +10,7 @@ from tondo.genai_gateway.conversation import EmbeddingAnswer, EmbeddingRequest, 
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.reading import Fields
 
-_MOST_INPUTS = 2048
+_MAX_INPUTS = 2048
 
 
 def read_embedding(body: Json) -> EmbeddingRequest:
@@ -32,7 +32,7 @@ def read_embedding(body: Json) -> EmbeddingRequest:
 def embedding_data(answer: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
     """Builds the response body in the requested encoding."""
     rows = [
-        {"object": "embedding", "index": n, "embedding": _encoded(vector, request.base64)}
+        {"object": "embedding", "index": n, "embedding": _encode_vector(vector, request.base64)}
         for n, vector in enumerate(answer.vectors)
     ]
     usage = {"prompt_tokens": answer.usage.input, "total_tokens": answer.usage.input}
@@ -47,17 +47,17 @@ def _inputs(fields: Fields) -> tuple[str | list[int], ...]:
         return (inputs,)
     if not isinstance(inputs, list) or not inputs:
         raise fields.wrong("input", "a string or a non-empty list", inputs)
-    if len(inputs) > _MOST_INPUTS:
-        raise BadRequest(f"more than {_MOST_INPUTS:,} inputs: {len(inputs):,}", "", "input")
+    if len(inputs) > _MAX_INPUTS:
+        raise BadRequest(f"more than {_MAX_INPUTS:,} inputs: {len(inputs):,}", "", "input")
     if all(_is_token(token) for token in inputs):
         return (inputs,)
     for n, value in enumerate(inputs):
-        if not (isinstance(value, str) or _tokens(value)):
+        if not (isinstance(value, str) or _is_token_list(value)):
             raise fields.wrong(f"input[{n}]", "a string or a list of token IDs", value)
     return tuple(inputs)
 
 
-def _tokens(value: Any) -> bool:
+def _is_token_list(value: Any) -> bool:
     return isinstance(value, list) and bool(value) and all(_is_token(token) for token in value)
 
 
@@ -65,7 +65,7 @@ def _is_token(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)
 
 
-def _encoded(vector: list[float] | str, as_base64: bool) -> list[float] | str:
+def _encode_vector(vector: list[float] | str, as_base64: bool) -> list[float] | str:
     if isinstance(vector, str) == as_base64:
         return vector
     if isinstance(vector, str):

@@ -46,7 +46,7 @@ from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import named_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content, read_tool
 from tondo.genai_gateway.usage_words import anthropic_counts
-from tondo.genai_gateway.words import reason_of
+from tondo.genai_gateway.words import anthropic_stop_reason
 
 _MODES = {"auto": "auto", "any": "any", "none": "none", "tool": "one"}
 
@@ -105,7 +105,7 @@ class MessagesSurface(Surface):
             "role": "assistant",
             "model": answer.model,
             "content": [block for part in choice.parts for block in _answer_blocks(part)],
-            "stop_reason": reason_of(choice.stop, has_tool_calls, choice.reason),
+            "stop_reason": anthropic_stop_reason(choice.stop, has_tool_calls, choice.reason),
             "stop_sequence": choice.stop_sequence or None,
             "usage": anthropic_counts(answer.usage or Usage()),
         }
@@ -117,7 +117,7 @@ class MessagesSurface(Surface):
         return anthropic_problem(error, request_id)
 
 
-def refuse_removed(body: Json) -> None:
+def reject_removed_fields(body: Json) -> None:
     """Raises BadRequest if the body has a field that was removed in API version 2026-10-21."""
     for name in ("temperature", "top_p", "top_k"):
         if body.get(name) is not None:
@@ -276,7 +276,9 @@ class MessagesWriter(StreamWriter):
         delta = {
             "type": "message_delta",
             "delta": {
-                "stop_reason": reason_of(finished.stop, self._has_tool_calls, finished.reason),
+                "stop_reason": anthropic_stop_reason(
+                    finished.stop, self._has_tool_calls, finished.reason
+                ),
                 "stop_sequence": finished.stop_sequence or None,
             },
             "usage": anthropic_counts(self._usage),
@@ -290,11 +292,11 @@ class MessagesWriter(StreamWriter):
         if isinstance(event, RefusalDelta):
             return self._write_text("text", "text_delta", event.text)
         if isinstance(event, ReasoningDelta):
-            return self._think(event)
+            return self._write_reasoning(event)
         if isinstance(event, ToolStarted):
             return self._start_tool(event)
         if isinstance(event, Cited):
-            opened, index = self._open_words("text")
+            opened, index = self._open_text("text")
             deltas = [{"type": "citations_delta", "citation": p.citation()} for p in event.pages]
             return opened + b"".join(_delta(index, delta) for delta in deltas)
         if isinstance(event, UsageReported):
@@ -319,21 +321,21 @@ class MessagesWriter(StreamWriter):
         return _event({"type": "message_start", "message": message})
 
     def _write_text(self, kind: str, delta: str, text: str) -> bytes:
-        prefix, index = self._open_words(kind)
+        prefix, index = self._open_text(kind)
         if not text:
             return prefix
         name = "thinking" if kind == "thinking" else "text"
         return prefix + _delta(index, {"type": delta, name: text})
 
-    def _think(self, event: ReasoningDelta) -> bytes:
+    def _write_reasoning(self, event: ReasoningDelta) -> bytes:
         text = self._write_text("thinking", "thinking_delta", event.text)
         if not event.signature:
             return text
-        _, index = self._open_words("thinking")
+        _, index = self._open_text("thinking")
         signed = _delta(index, {"type": "signature_delta", "signature": event.signature})
         return text + signed + self._close_text()
 
-    def _open_words(self, kind: str) -> tuple[bytes, int]:
+    def _open_text(self, kind: str) -> tuple[bytes, int]:
         """Opens a text or thinking block if needed. Returns the bytes to send and its index."""
         if self._text_block is not None and self._text_block[0] == kind:
             return b"", self._text_block[1]

@@ -11,7 +11,7 @@ from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import BadRequest, NotFound
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 from tondo.genai_gateway.surfaces.completions import CompletionsSurface
-from tondo.genai_gateway.surfaces.messages import MessagesSurface, refuse_removed
+from tondo.genai_gateway.surfaces.messages import MessagesSurface, reject_removed_fields
 from tondo.genai_gateway.surfaces.responses import ResponsesSurface
 from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.words import BETA
@@ -50,7 +50,7 @@ class Endpoint:
             )
             raise BadRequest(message, f"Send anthropic-version: {' or '.join(ANTHROPIC_VERSIONS)}.")
         if version != ANTHROPIC_VERSIONS[0]:
-            refuse_removed(body)
+            reject_removed_fields(body)
         betas = headers.get(BETA, "")
         return {**body, BETA: betas} if betas else body
 
@@ -69,7 +69,7 @@ _MODELS = Endpoint("models", "models", _CHAT, "models")
 _HEALTH = Endpoint("health", "health", _CHAT, "models")
 
 
-def endpoint_of(method: str, path: str) -> Endpoint:
+def resolve_endpoint(method: str, path: str) -> Endpoint:
     """The endpoint of a path. Raises NotFound."""
     if method == "POST" and path in _POST:
         return _POST[path]

@@ -8,7 +8,7 @@ from tondo.genai_gateway.conversation import Json, RerankAnswer, RerankRequest
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.reading import Fields
 
-_MOST_DOCUMENTS = 1000
+_MAX_DOCUMENTS = 1000
 
 
 def read_rerank(body: Json) -> RerankRequest:
@@ -17,8 +17,8 @@ def read_rerank(body: Json) -> RerankRequest:
     query, documents = fields.text("query"), fields.items("documents")
     if not documents:
         raise fields.wrong("documents", "a non-empty list", documents)
-    if len(documents) > _MOST_DOCUMENTS:
-        message = f"more than {_MOST_DOCUMENTS:,} documents: {len(documents):,}"
+    if len(documents) > _MAX_DOCUMENTS:
+        message = f"more than {_MAX_DOCUMENTS:,} documents: {len(documents):,}"
         raise BadRequest(message, "Send several requests.", "documents")
     texts = [_text(fields, number, document) for number, document in enumerate(documents)]
     return RerankRequest(

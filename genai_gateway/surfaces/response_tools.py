@@ -29,7 +29,7 @@ _TEXT = {"type": "object", "properties": {_INPUT: {"type": "string"}}, "required
 
 
 @dataclass(frozen=True, slots=True)
-class _Declared:
+class _ToolDeclaration:
     """A tool as the client declared it."""
 
     name: str
@@ -48,7 +48,7 @@ def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
             for inner in tool.each("tools"):
                 inner.any("type")
                 function = read_tool(inner, "parameters", {})
-                yield replace(function, name=_joined(namespace, function.name))
+                yield replace(function, name=_qualified_name(namespace, function.name))
         elif kind == "custom":
             yield _function(tool)
         else:
@@ -59,7 +59,7 @@ def read_call(fields: Fields) -> ToolCall:
     """Parses a function call from an earlier turn. Raises BadRequest."""
     namespace = fields.text("namespace", "")
     call_id, name, arguments = map(fields.text, ("call_id", "name", "arguments"))
-    return ToolCall(call_id, _joined(namespace, name), arguments)
+    return ToolCall(call_id, _qualified_name(namespace, name), arguments)
 
 
 def read_text_call(fields: Fields) -> ToolCall:
@@ -72,7 +72,7 @@ class ClientTools:
     """Maps plain functions back to the client's namespaced and custom tools."""
 
     def __init__(self, document: Extra) -> None:
-        self._declared = dict(_declared(document))
+        self._declared = dict(_declarations(document))
 
     def takes_text(self, name: str) -> bool:
         """Whether a function represents a custom tool with free-text input."""
@@ -86,10 +86,10 @@ class ClientTools:
         if not declaration.takes_text:
             return {**call, "name": declaration.name, "namespace": declaration.namespace}
         rest = {name: value for name, value in call.items() if name != "arguments"}
-        return {**rest, "type": "custom_tool_call", "input": text_in(call["arguments"])}
+        return {**rest, "type": "custom_tool_call", "input": extract_tool_input(call["arguments"])}
 
 
-def text_in(arguments: str) -> str:
+def extract_tool_input(arguments: str) -> str:
     """Returns a call's ``input`` string, or the raw arguments if there is none."""
     try:
         data: Any = orjson.loads(arguments)
@@ -99,7 +99,7 @@ def text_in(arguments: str) -> str:
     return text if isinstance(text, str) else arguments
 
 
-def _joined(namespace: str, name: str) -> str:
+def _qualified_name(namespace: str, name: str) -> str:
     """Joins a namespace and a name, truncated to the 64 characters that all providers allow."""
     return f"{namespace.rstrip('_')}__{name}"[-64:] if namespace else name
 
@@ -113,11 +113,11 @@ def _function(tool: Fields) -> Tool:
     return Tool(tool.text("name"), text.strip(), _TEXT, extra=tool.rest())
 
 
-def _declared(document: Mapping[str, Any]) -> Iterator[tuple[str, _Declared]]:
+def _declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _ToolDeclaration]]:
     for tool in document.get("tools") or ():
         if tool["type"] == "namespace":
             for inner in tool["tools"]:
-                declared = _Declared(inner["name"], tool["name"])
-                yield _joined(tool["name"], inner["name"]), declared
+                declared = _ToolDeclaration(inner["name"], tool["name"])
+                yield _qualified_name(tool["name"], inner["name"]), declared
         elif tool["type"] == "custom":
-            yield tool["name"], _Declared(tool["name"], takes_text=True)
+            yield tool["name"], _ToolDeclaration(tool["name"], takes_text=True)

@@ -54,14 +54,14 @@ from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import named_event
 from tondo.genai_gateway.surfaces.response_tools import (
     ClientTools,
+    extract_tool_input,
     read_call,
     read_text_call,
     read_tools,
-    text_in,
 )
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
 from tondo.genai_gateway.usage_words import RESPONSES, openai_counts
-from tondo.genai_gateway.words import MODE_OF, choice_of, split_data_url
+from tondo.genai_gateway.words import TOOL_MODES, format_tool_choice, split_data_url
 
 _STATEFUL = ("background", "conversation", "previous_response_id", "prompt")
 _INCOMPLETE: dict[StopReason, str] = {
@@ -75,7 +75,7 @@ _DELTA = {
     "tool": "response.function_call_arguments.delta",
     "reasoning": "response.reasoning_summary_text.delta",
 }
-_PLACES: dict[str, Json] = {
+_LOCATION_FIELDS: dict[str, Json] = {
     "text": {"content_index": 0, "logprobs": []},
     "refusal": {"content_index": 0},
     "tool": {},
@@ -126,7 +126,7 @@ class ResponsesSurface(Surface):
         tools = ClientTools(request.document)
         output = [tools.item(item) for item in _output_items(choice, answer.id)]
         head = _response_head(answer.id, answer.model, answer.created_s, request)
-        return {**head, **_ending(choice.stop, choice.reason, output, answer.usage)}
+        return {**head, **_final_fields(choice.stop, choice.reason, output, answer.usage)}
 
     def writer(self, request: ChatRequest) -> ResponsesWriter:
         return ResponsesWriter(request)
@@ -168,12 +168,12 @@ def _item(fields: Fields) -> Message:
         return _message(fields)
     if kind == "function_call":
         call = read_call(fields)
-        return Message("assistant", (replace(call, extra=_unnamed(fields)),))
+        return Message("assistant", (replace(call, extra=_extra_fields(fields)),))
     if kind == "custom_tool_call":
         return Message("assistant", (read_text_call(fields),))
     if kind in ("function_call_output", "custom_tool_call_output"):
         call_id, parts = fields.text("call_id"), _content(fields, "output")
-        return Message("tool", (ToolResult(call_id, parts, extra=_unnamed(fields)),))
+        return Message("tool", (ToolResult(call_id, parts, extra=_extra_fields(fields)),))
     if kind == "reasoning":
         return Message("assistant", (_reasoning(fields.data),))
     return Message("assistant", (Opaque(OPENAI_RESPONSES, fields.data),))
@@ -183,10 +183,10 @@ def _message(fields: Fields) -> Message:
     role = fields.text("role")
     if role not in ("system", "developer", "user", "assistant"):
         raise fields.wrong("role", "system, developer, user or assistant", role)
-    return Message(role, _content(fields, "content"), _unnamed(fields))  # type: ignore[arg-type]
+    return Message(role, _content(fields, "content"), _extra_fields(fields))  # type: ignore[arg-type]
 
 
-def _unnamed(fields: Fields) -> Extra:
+def _extra_fields(fields: Fields) -> Extra:
     """Returns an item's unread fields, without a stored item's ``id`` and ``status``."""
     fields.any("id"), fields.any("status")
     return fields.rest() or NOTHING
@@ -210,13 +210,13 @@ def _part(fields: Fields) -> Part:
         fields.done()
         return refusal
     if kind == "input_image" and isinstance(fields.data.get("image_url"), str):
-        return _medium("image", fields.text("image_url"), fields.rest())
+        return _media("image", fields.text("image_url"), fields.rest())
     if kind == "input_file" and isinstance(fields.data.get("file_data"), str):
-        return _medium("document", fields.text("file_data"), fields.rest())
+        return _media("document", fields.text("file_data"), fields.rest())
     return Opaque(OPENAI_RESPONSES, fields.data)
 
 
-def _medium(kind: Any, url: str, extra: Extra) -> Media:
+def _media(kind: Any, url: str, extra: Extra) -> Media:
     extra = extra or NOTHING
     split = split_data_url(url)
     if split is None:
@@ -244,8 +244,8 @@ def _reasoning(data: Json) -> Part:
 def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     if value is None:
         return None, {}
-    if isinstance(value, str) and value in MODE_OF:
-        return ToolChoice(MODE_OF[value]), {}
+    if isinstance(value, str) and value in TOOL_MODES:
+        return ToolChoice(TOOL_MODES[value]), {}
     if isinstance(value, dict) and value.keys() == {"type", "name"} and value["type"] == "function":
         return ToolChoice("one", Fields(value, "tool_choice").text("name")), {}
     if isinstance(value, dict):
@@ -288,7 +288,7 @@ def _response_head(id_: str, model: str, created_s: int, request: ChatRequest) -
         "store": False,
         "temperature": request.temperature,
         "text": {"format": _format(request)},
-        "tool_choice": choice_of(request.tool_choice) or "auto",
+        "tool_choice": format_tool_choice(request.tool_choice) or "auto",
         "tools": [_tool_data(tool) for tool in request.tools],
         "top_p": request.top_p,
         "truncation": "disabled",
@@ -296,7 +296,9 @@ def _response_head(id_: str, model: str, created_s: int, request: ChatRequest) -
     }
 
 
-def _ending(stop: StopReason, reason: str, output: Sequence[Json], usage: Usage | None) -> Json:
+def _final_fields(
+    stop: StopReason, reason: str, output: Sequence[Json], usage: Usage | None
+) -> Json:
     """The fields that change when a response is complete."""
     reason = (reason or "error") if stop == "other" else _INCOMPLETE.get(stop, "")
     return {
@@ -400,7 +402,7 @@ def _tool_data(tool: Tool | Opaque) -> Json:
 
 
 @dataclass(slots=True)
-class _Item:
+class _OutputItem:
     """An output item that is being written; ``kind`` is text, refusal, tool or reasoning.
 
     ``location`` holds the fields that identify this item in events.
@@ -451,9 +453,9 @@ class ResponsesWriter(StreamWriter):
         self._tools = ClientTools(request.document)
         self._head: Json = {}
         self._number = 0
-        self._items: list[_Item] = []
-        self._text_item: _Item | None = None
-        self._calls: dict[int, _Item] = {}
+        self._items: list[_OutputItem] = []
+        self._text_item: _OutputItem | None = None
+        self._calls: dict[int, _OutputItem] = {}
         self._done: dict[int, Json] = {}
         self._usage: Usage | None = None
         self._finished = Finished("stop")
@@ -472,7 +474,7 @@ class ResponsesWriter(StreamWriter):
     def end(self) -> bytes:
         closed = b"".join(self._close_all())
         output, end = [self._done[n] for n in sorted(self._done)], self._finished
-        final = {**self._head, **_ending(end.stop, end.reason, output, self._usage)}
+        final = {**self._head, **_final_fields(end.stop, end.reason, output, self._usage)}
         name = f"response.{final['status']}"
         return closed + self._event(name, {"response": final})
 
@@ -532,26 +534,28 @@ class ResponsesWriter(StreamWriter):
             data |= {"annotation_index": number, "annotation": annotation}
             yield self._event("response.output_text.annotation.added", data)
 
-    def _create_item(self, kind: str) -> _Item:
+    def _create_item(self, kind: str) -> _OutputItem:
         prefix = {"tool": "fc", "reasoning": "rs"}.get(kind, "msg")
         index = len(self._items)
         id_ = f"{prefix}_{self._head.get('id', '')}_{index}"
-        item = _Item(kind, index, id_, {"item_id": id_, "output_index": index, **_PLACES[kind]})
+        item = _OutputItem(
+            kind, index, id_, {"item_id": id_, "output_index": index, **_LOCATION_FIELDS[kind]}
+        )
         self._items.append(item)
         return item
 
-    def _item_added_event(self, item: _Item) -> bytes:
+    def _item_added_event(self, item: _OutputItem) -> bytes:
         data = {"output_index": item.index, "item": self._tools.item(item.data("in_progress"))}
         return self._event("response.output_item.added", data)
 
-    def _write_delta(self, item: _Item, text: str) -> bytes:
+    def _write_delta(self, item: _OutputItem, text: str) -> bytes:
         item.words.append(text)
         if item.kind == "tool" and self._tools.takes_text(item.name):
             # The text cannot be extracted from partial JSON, so it is sent when the call ends.
             return b""
         return self._event(_DELTA[item.kind], {**item.location, "delta": text})
 
-    def _part(self, stage: str, item: _Item) -> bytes:
+    def _part(self, stage: str, item: _OutputItem) -> bytes:
         location = {name: value for name, value in item.location.items() if name != "logprobs"}
         kind = "reasoning_summary" if item.kind == "reasoning" else "content"
         return self._event(f"response.{kind}_part.{stage}", {**location, "part": item.part()})
@@ -570,7 +574,7 @@ class ResponsesWriter(StreamWriter):
         yield from self._close_text()
         for call in self._calls.values():
             if self._tools.takes_text(call.name):
-                text, name = text_in(call.text), "response.custom_tool_call_input"
+                text, name = extract_tool_input(call.text), "response.custom_tool_call_input"
                 yield self._event(f"{name}.delta", {**call.location, "delta": text})
                 yield self._event(f"{name}.done", {**call.location, "input": text})
             else:
@@ -579,7 +583,7 @@ class ResponsesWriter(StreamWriter):
             yield self._finish(call)
         self._calls = {}
 
-    def _finish(self, item: _Item) -> bytes:
+    def _finish(self, item: _OutputItem) -> bytes:
         self._done[item.index] = self._tools.item(item.data())
         data = {"output_index": item.index, "item": self._done[item.index]}
         return self._event("response.output_item.done", data)

@@ -26,10 +26,14 @@ from tondo.genai_gateway.problems import openai_problem
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.sse import data_event, event_as_sent, named_event
 
-_TIMES = {OPENAI_CHAT: "created", OPENAI_COMPLETIONS: "created", OPENAI_RESPONSES: "created_at"}
+_TIMESTAMP_FIELDS = {
+    OPENAI_CHAT: "created",
+    OPENAI_COMPLETIONS: "created",
+    OPENAI_RESPONSES: "created_at",
+}
 _DONE = b"[DONE]", data_event(b"[DONE]")
 # Each schema's end-of-stream marker and terminating event, which some servers omit.
-_LAST = {
+_TERMINATORS = {
     OPENAI_CHAT: _DONE,
     OPENAI_COMPLETIONS: _DONE,
     ANTHROPIC: (b"message_stop", named_event("message_stop", b'{"type":"message_stop"}')),
@@ -108,7 +112,11 @@ def native_answer(answer: Answer, schema: str) -> Json | None:
     if answer.schema != schema or not answer.document:
         return None
     document = dict(answer.document)
-    head = {"id": answer.id, "model": answer.model, _TIMES.get(schema, "id"): answer.created_s}
+    head = {
+        "id": answer.id,
+        "model": answer.model,
+        _TIMESTAMP_FIELDS.get(schema, "id"): answer.created_s,
+    }
     for name, value in head.items():
         document[name] = document.get(name) or value
     return document
@@ -118,7 +126,7 @@ class NativeWriter:
     """Forwards a provider's stream unchanged, using ``writer`` only for errors."""
 
     def __init__(self, schema: str, writer: StreamWriter) -> None:
-        self._mark, self._end = _LAST.get(schema, (b"", b""))
+        self._mark, self._end = _TERMINATORS.get(schema, (b"", b""))
         self._numbered = schema == OPENAI_RESPONSES
         self._writer = writer
         self._latest = b""

@@ -42,7 +42,7 @@ def may_connect(address: str, private: bool) -> bool:
     return private or ip.is_global
 
 
-def checked_base_url(url: str, private: bool) -> str:
+def validate_base_url(url: str, private: bool) -> str:
     """A base URL without its trailing slash. Raises ConfigurationError if it is not permitted."""
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname:

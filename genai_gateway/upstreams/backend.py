@@ -39,20 +39,24 @@ from tondo.genai_gateway.events import (
 )
 from tondo.genai_gateway.money.tokens import text_of
 from tondo.genai_gateway.providers.adapter import Adapter, Call, StreamReader
-from tondo.genai_gateway.providers.failures import failure_in, failure_of, limits_in
-from tondo.genai_gateway.providers.foreign import for_another_schema
+from tondo.genai_gateway.providers.failures import (
+    failure_from_body,
+    failure_from_status,
+    rate_limit_headers,
+)
+from tondo.genai_gateway.providers.foreign import adapt_to_schema
 from tondo.genai_gateway.upstreams.connection import HttpResponse, HttpUpstream
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
-from tondo.genai_gateway.usage_words import usage_in
+from tondo.genai_gateway.usage_words import extract_usage
 
 _Parsed = TypeVar("_Parsed")
-_LAST_S = 1.0
+_DRAIN_TIMEOUT_S = 1.0
 _NO_SUCH_PATH = frozenset({404, 405, 501})
-_SHORTEST_SECRET = 16
-_LONGEST_FAILURE = 600
-_LAST_MOMENT_S = 2**53
+_MIN_SECRET_LENGTH = 16
+_MAX_ERROR_LENGTH = 600
+_MAX_TIMESTAMP_S = 2**53
 # Fields repeated in every chat completion chunk.
-_HEAD = frozenset(
+_ENVELOPE_FIELDS = frozenset(
     {"created", "id", "model", "object", "obfuscation", "service_tier", "system_fingerprint"}
 )
 # The errors that an answer with an unexpected structure causes.
@@ -117,7 +121,7 @@ class RemoteBackend(Backend):
         self._clock = clock
         secret, headers = secret or Secret(), headers or {}
         # Configured headers may hold secrets too. Short values, such as versions, are exempt.
-        secrets = [Secret(value) for value in headers.values() if len(value) >= _SHORTEST_SECRET]
+        secrets = [Secret(value) for value in headers.values() if len(value) >= _MIN_SECRET_LENGTH]
         self._secrets = (secret, *secrets)
         self._authentication = authentication
         self._headers = {
@@ -130,15 +134,15 @@ class RemoteBackend(Backend):
         dropped: tuple[str, ...] = ()
         if request.schema != self._adapter.schema:
             adapter = self._adapter
-            request, dropped = for_another_schema(request, adapter.schema, adapter.name)
+            request, dropped = adapt_to_schema(request, adapter.schema, adapter.name)
         call = self._adapter.chat(request, model)
         return RemoteTurn(self, self._adapter, request, call, (*dropped, *call.ignored))
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         call = self._adapter.embed(request, model)
-        with self.hiding_secrets():
+        with self.redact_errors():
             body, _ = await self.whole(call)
-            answer = _parsed(lambda: self._adapter.embedding(body))
+            answer = _parse(lambda: self._adapter.embedding(body))
         if len(answer.vectors) != len(request.inputs):
             raise UnreadableAnswer(
                 f"the upstream sent {len(answer.vectors)} vectors for {len(request.inputs)} inputs",
@@ -148,9 +152,9 @@ class RemoteBackend(Backend):
 
     async def rerank(self, request: RerankRequest, model: str) -> RerankAnswer:
         call = self._adapter.rerank(request, model)
-        with self.hiding_secrets():
+        with self.redact_errors():
             body, _ = await self.whole(call)
-            answer = _parsed(lambda: self._adapter.ranking(body))
+            answer = _parse(lambda: self._adapter.ranking(body))
         if len(answer.scores) != len(request.inputs) - 1:
             raise UnreadableAnswer(
                 f"the upstream ranked {len(answer.scores)} of {len(request.inputs) - 1} documents",
@@ -162,18 +166,18 @@ class RemoteBackend(Backend):
         call = self._adapter.count(request, model)
         if call is None:
             return None
-        with self.hiding_secrets():
+        with self.redact_errors():
             body, _ = await self.whole(call)
-        return _parsed(lambda: int(body[self._adapter.count_field]))
+        return _parse(lambda: int(body[self._adapter.count_field]))
 
     @contextmanager
-    def hiding_secrets(self) -> Iterator[None]:
+    def redact_errors(self) -> Iterator[None]:
         """Removes the provider's secret from errors, because some providers quote it."""
         try:
             yield
         except UpstreamFailed as failure:
             message, *other_args, _ = failure.args
-            message = self._hide(message)[:_LONGEST_FAILURE]
+            message = self._hide(message)[:_MAX_ERROR_LENGTH]
             error = orjson.loads(self._hide(orjson.dumps(failure.details.error).decode()))
             details = replace(failure.details, schema=self._adapter.schema, error=error)
             args = (message, *other_args, details)
@@ -224,14 +228,14 @@ class RemoteBackend(Backend):
         except UpstreamFailed:
             body = {}
         now = datetime.fromtimestamp(self._clock.now() / SECOND, UTC)
-        return failure_of(response.status, response.headers, body, now)
+        return failure_from_status(response.status, response.headers, body, now)
 
     async def _not_a_stream(self, response: HttpResponse, kind: str) -> UpstreamFailed:
         body = await response.read()
         if kind.startswith("application/json"):
             data = _object(body)
             if data.get("error"):
-                return failure_in(data)
+                return failure_from_body(data)
         return UpstreamFailed(
             f"the upstream sent {kind or 'a response without a type'} instead of a stream"
         )
@@ -255,25 +259,25 @@ class RemoteTurn(Turn):
         self.ignored = ignored
 
     async def answer(self) -> Answer:
-        with self._backend.hiding_secrets():
+        with self._backend.redact_errors():
             body, headers = await self._send(self._backend.whole)
-            self.limits = limits_in(headers)
+            self.limits = rate_limit_headers(headers)
             try:
-                return _parsed(lambda: _readable(self._adapter.answer(body, self._request)))
+                return _parse(lambda: _validate_response(self._adapter.answer(body, self._request)))
             except UnreadableAnswer as failure:
-                details = UpstreamDetails(usage=usage_in(self._adapter.schema, body))
+                details = UpstreamDetails(usage=extract_usage(self._adapter.schema, body))
                 raise UnreadableAnswer(failure.what, details=details) from None
 
     async def events(self) -> Stream:
-        with self._backend.hiding_secrets():
+        with self._backend.redact_errors():
             response = await self._send(self._backend.open)
-            self.limits = limits_in(response.headers)
+            self.limits = rate_limit_headers(response.headers)
             reader, parser = self._adapter.reader(self._request), self._adapter.parser()
             same_schema = self._request.schema == (self._call.schema or self._adapter.schema)
             omit_usage = not self._request.stream_usage
             try:
                 chunks = response.chunks()
-                while (chunk := await _next(chunks, reader.complete)) is not None:
+                while (chunk := await _next_chunk(chunks, reader.complete)) is not None:
                     events: list[Event] = []
                     try:
                         for name, data in parser.feed(chunk):
@@ -313,11 +317,11 @@ def _without_usage(data: bytes) -> bytes:
     """Removes usage from a chunk. Returns empty bytes if no other content remains."""
     chunk = orjson.loads(data)
     chunk.pop("usage", None)
-    content = {name for name, value in chunk.items() if value} - _HEAD
+    content = {name for name, value in chunk.items() if value} - _ENVELOPE_FIELDS
     return orjson.dumps(chunk) if content else b""
 
 
-async def _next(chunks: AsyncIterator[bytes], complete: bool) -> bytes | None:
+async def _next_chunk(chunks: AsyncIterator[bytes], complete: bool) -> bytes | None:
     """The next chunk of a stream, None at its end.
 
     Once the answer is complete, only its usage can be missing. An upstream that then disconnects,
@@ -326,7 +330,7 @@ async def _next(chunks: AsyncIterator[bytes], complete: bool) -> bytes | None:
     if not complete:
         return await anext(chunks, None)
     try:
-        async with asyncio.timeout(_LAST_S):
+        async with asyncio.timeout(_DRAIN_TIMEOUT_S):
             return await anext(chunks, None)
     except (TimeoutError, UpstreamFailed):
         return None
@@ -352,7 +356,7 @@ def _events(reader: StreamReader, name: bytes, data: bytes) -> list[Event]:
         for event in events:
             _check_text(event)
     except _MALFORMED as error:
-        raise UpstreamFailed(_malformed(error)) from None
+        raise UpstreamFailed(_schema_error_message(error)) from None
     return events
 
 
@@ -371,11 +375,11 @@ def _check_text(event: Event) -> None:
 
 def _check_time(seconds: int) -> None:
     """Raises ValueError for a time that clients could not read."""
-    if not 0 <= seconds <= _LAST_MOMENT_S:
+    if not 0 <= seconds <= _MAX_TIMESTAMP_S:
         raise ValueError("the time is out of range")
 
 
-def _readable(answer: Answer) -> Answer:
+def _validate_response(answer: Answer) -> Answer:
     """Validates a complete response's timestamp and text types, and returns the response."""
     _check_time(answer.created_s)
     if not all(isinstance(text_of(part), str) for c in answer.choices for part in c.parts):
@@ -383,12 +387,12 @@ def _readable(answer: Answer) -> Answer:
     return answer
 
 
-def _parsed(read: Callable[[], _Parsed]) -> _Parsed:
+def _parse(read: Callable[[], _Parsed]) -> _Parsed:
     try:
         return read()
     except _MALFORMED as error:
-        raise UnreadableAnswer(_malformed(error)) from None
+        raise UnreadableAnswer(_schema_error_message(error)) from None
 
 
-def _malformed(error: Exception) -> str:
+def _schema_error_message(error: Exception) -> str:
     return f"the upstream's response violates its schema ({type(error).__name__})"

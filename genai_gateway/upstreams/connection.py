@@ -19,10 +19,10 @@ import httptools
 from tondo.genai_gateway.errors import UpstreamFailed
 from tondo.genai_gateway.upstreams.addresses import resolve
 
-MAX_ANSWER_BYTES = 64 * 1024 * 1024
+MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 # Shorter than the default timeout for the first token: a slow target is charged for, an unreachable
 # one is not.
-_CONNECT_S = 5.0
+_CONNECT_TIMEOUT_S = 5.0
 _IDLE_S = 30.0
 _HIGH_WATER = 1024 * 1024
 
@@ -34,7 +34,7 @@ _KEEP_ALIVE = [
     if hasattr(socket, name)
 ]
 
-_Place = tuple[str, str, int]
+_Origin = tuple[str, str, int]
 
 
 class HttpUpstream:
@@ -42,7 +42,7 @@ class HttpUpstream:
 
     def __init__(self, private: bool = False) -> None:
         self._private = private
-        self._idle: dict[_Place, list[_Connection]] = {}
+        self._idle: dict[_Origin, list[_Connection]] = {}
         self._split: dict[str, SplitResult] = {}
         self._tls: ssl.SSLContext | None = None
         self._closed = False
@@ -54,7 +54,7 @@ class HttpUpstream:
             parts = self._split[url] = urlsplit(url)
         secure = parts.scheme == "https"
         origin = parts.scheme, parts.hostname or "", parts.port or (443 if secure else 80)
-        connection = self._pooled(origin) or await self._connect(origin)
+        connection = self._take_idle(origin) or await self._connect(origin)
         try:
             connection.send(_request(parts, headers, len(body)) + body)
             await connection.head
@@ -71,7 +71,7 @@ class HttpUpstream:
                 connection.abort()
         self._idle = {}
 
-    def _pooled(self, origin: _Place) -> _Connection | None:
+    def _take_idle(self, origin: _Origin) -> _Connection | None:
         """The most recently used connection that is still open."""
         idle = self._idle.get(origin)
         while idle:
@@ -81,14 +81,14 @@ class HttpUpstream:
             connection.abort()
         return None
 
-    async def _connect(self, origin: _Place) -> _Connection:
+    async def _connect(self, origin: _Origin) -> _Connection:
         scheme, host, port = origin
         loop = asyncio.get_running_loop()
         context = self._context() if scheme == "https" else None
         name = host if context else None
         failure: Exception = OSError("it has no address")
         try:
-            async with asyncio.timeout(_CONNECT_S):
+            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
                 for address in await resolve(host, port, self._private):
                     try:
                         _, connection = await loop.create_connection(
@@ -102,7 +102,9 @@ class HttpUpstream:
                     except OSError as error:
                         failure = error
         except TimeoutError:
-            raise UpstreamFailed(f"no connection to the upstream within {_CONNECT_S:g} s") from None
+            raise UpstreamFailed(
+                f"no connection to the upstream within {_CONNECT_TIMEOUT_S:g} s"
+            ) from None
         reason = getattr(failure, "strerror", None) or type(failure).__name__
         raise UpstreamFailed(f"no connection to the upstream: {reason}")
 
@@ -136,9 +138,11 @@ class HttpResponse:
         size = 0
         async for part in self.chunks():
             size += len(part)
-            if size > MAX_ANSWER_BYTES:
+            if size > MAX_RESPONSE_BYTES:
                 self.close()
-                raise UpstreamFailed(f"the upstream's response exceeds {MAX_ANSWER_BYTES:,} bytes")
+                raise UpstreamFailed(
+                    f"the upstream's response exceeds {MAX_RESPONSE_BYTES:,} bytes"
+                )
             parts.append(part)
         return b"".join(parts)
 
@@ -155,7 +159,7 @@ class HttpResponse:
 class _Connection(asyncio.Protocol):
     """One connection, with one request at a time."""
 
-    def __init__(self, return_to_pool: Callable[[_Connection], None], origin: _Place) -> None:
+    def __init__(self, return_to_pool: Callable[[_Connection], None], origin: _Origin) -> None:
         self.origin = origin
         self._return_to_pool = return_to_pool
         self._loop = asyncio.get_running_loop()

@@ -43,7 +43,7 @@ class Deadline:
         return UpstreamTimedOut(f"the upstream timed out: waited {seconds:g} s {what}")
 
 
-class Patience:
+class IdleTimeout:
     """Applies a timeout to each wait for a stream event or heartbeat.
 
     One timer serves the whole stream. When it fires, it checks how long the current wait has
@@ -67,7 +67,7 @@ class Patience:
         cancelled = task.cancelling()
         self._since, self._waiting = self._loop.time(), task
         if self._timer is None:
-            self._timer = self._loop.call_at(self._due(), self._look)
+            self._timer = self._loop.call_at(self._due(), self._on_timer)
         try:
             return await anext(stream)
         except asyncio.CancelledError:
@@ -86,13 +86,13 @@ class Patience:
     def _due(self) -> float:
         return min(self._since + self._seconds, self._limit.end)
 
-    def _look(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         if self._waiting is None:
             return
         due = self._due()
         if self._loop.time() < due:
-            self._timer = self._loop.call_at(due, self._look)
+            self._timer = self._loop.call_at(due, self._on_timer)
             return
         left_s = self._limit.end - self._since
         self._late = self._limit.late(self._seconds, left_s, self._what)

@@ -33,12 +33,12 @@ from tondo.genai_gateway.exchange import Exchange, Reply
 from tondo.genai_gateway.money.tokens import estimated_tokens, text_of
 from tondo.genai_gateway.providers.failures import TOO_LONG
 from tondo.genai_gateway.upstreams.backend import Backend, Turn
-from tondo.genai_gateway.upstreams.deadline import Deadline, Patience
-from tondo.genai_gateway.upstreams.emptiness import EMPTY, check_answer, check_begin
-from tondo.genai_gateway.upstreams.routing import Health, Route, Target, capable, order
+from tondo.genai_gateway.upstreams.deadline import Deadline, IdleTimeout
+from tondo.genai_gateway.upstreams.emptiness import EMPTY, check_answer, check_stream_start
+from tondo.genai_gateway.upstreams.routing import Health, Route, Target, eligible_targets, order
 
 # The request itself is invalid for this upstream: a retry cannot help.
-_REQUEST_IS_WRONG = frozenset({400, 413, 422})
+_BAD_REQUEST_STATUSES = frozenset({400, 413, 422})
 # Start relaying after this long, even if the model has only sent heartbeats. Otherwise a proxy may
 # close the idle connection, and the client would pay for a retry.
 RELAY_AFTER_S = 5.0
@@ -48,7 +48,7 @@ _Start = TypeVar("_Start", Answer, Started)
 
 
 @dataclass(frozen=True, slots=True)
-class _Served:
+class _TargetReply:
     """A target's reply: an answer, or a stream that has begun."""
 
     target: Target
@@ -73,19 +73,19 @@ class Dispatch:
         """The reply of the first target that answers. Raises UpstreamFailed, CannotTranslate."""
         route = exchange.route
         if any(target.tokenizer for target in route.targets):  # a long text takes seconds
-            targets = await asyncio.to_thread(capable, route, exchange.request)
+            targets = await asyncio.to_thread(eligible_targets, route, exchange.request)
         else:
-            targets = capable(route, exchange.request)
+            targets = eligible_targets(route, exchange.request)
         deadline = Deadline(route.timeouts.total(exchange.request.stream))
-        rng = _of_conversation(exchange.request) or self._rng
+        rng = _conversation_rng(exchange.request) or self._rng
 
-        async def attempt(target: Target, share_s: float) -> _Served:
+        async def attempt(target: Target, share_s: float) -> _TargetReply:
             exchange.attempts += 1
-            with _noting_unpaid(exchange, target):
+            with _track_unpaid(exchange, target):
                 return await self._attempt(exchange, target, deadline, share_s)
 
-        hedged = self._hedged(targets, route.hedge_after_s, attempt)
-        served = await self._try(route, targets, hedged, deadline, rng)
+        hedged = self._add_hedging(targets, route.hedge_after_s, attempt)
+        served = await self._try_targets(route, targets, hedged, deadline, rng)
         exchange.served, turn = served.target, served.turn
         exchange.ignored, exchange.limits = turn.ignored, turn.limits
         if isinstance(served.reply, Answer):
@@ -94,23 +94,29 @@ class Dispatch:
 
     async def embed(self, exchange: Exchange, request: EmbeddingRequest) -> EmbeddingAnswer:
         """Computes embeddings, with failover. Raises UpstreamFailed or CannotTranslate."""
-        return await self._whole(exchange, lambda backend, model: backend.embed(request, model))
+        return await self._call_unary(
+            exchange, lambda backend, model: backend.embed(request, model)
+        )
 
     async def rerank(self, exchange: Exchange, request: RerankRequest) -> RerankAnswer:
         """Reranks documents, with failover. Raises UpstreamFailed or CannotTranslate."""
-        return await self._whole(exchange, lambda backend, model: backend.rerank(request, model))
+        return await self._call_unary(
+            exchange, lambda backend, model: backend.rerank(request, model)
+        )
 
-    async def _whole(self, exchange: Exchange, work: Callable[[Backend, str], Awaitable[_T]]) -> _T:
+    async def _call_unary(
+        self, exchange: Exchange, work: Callable[[Backend, str], Awaitable[_T]]
+    ) -> _T:
         route = exchange.route
         limit = Deadline(route.timeouts.total())
 
         async def attempt(target: Target, share_s: float) -> tuple[Target, _T]:
             exchange.attempts += 1
             working = work(self._backends[target.provider], target.model)
-            with _noting_unpaid(exchange, target):
+            with _track_unpaid(exchange, target):
                 return target, await limit.within(working, share_s, "for the full response")
 
-        exchange.served, answer = await self._try(route, route.targets, attempt, limit)
+        exchange.served, answer = await self._try_targets(route, route.targets, attempt, limit)
         return answer
 
     async def count(self, route: Route, request: ChatRequest) -> int:
@@ -123,7 +129,7 @@ class Dispatch:
             return await asyncio.to_thread(estimated_tokens, request, target.tokenizer)
         return tokens
 
-    async def _try(
+    async def _try_targets(
         self,
         route: Route,
         targets: tuple[Target, ...],
@@ -137,7 +143,7 @@ class Dispatch:
         request that fails on every target is itself at fault, and must not affect routing for other
         callers.
         """
-        tries, failed = _Tries(self._clock, route, deadline), list[Target]()
+        tries, failed = _RetryState(self._clock, route, deadline), list[Target]()
         while ready := await tries.ready(targets):
             target = order(ready, self._health, rng or self._rng)[0]
             try:
@@ -145,7 +151,7 @@ class Dispatch:
             except CannotTranslate as refusal:
                 tries.exclude(target, refusal)
             except UpstreamFailed as failure:
-                is_suspect = failure.upstream_status not in _REQUEST_IS_WRONG
+                is_suspect = failure.upstream_status not in _BAD_REQUEST_STATUSES
                 if is_suspect and failure.retry_after_s:  # the provider itself asks for a pause
                     self._health.bad(target, failure.retry_after_s)
                 elif is_suspect:
@@ -161,12 +167,12 @@ class Dispatch:
                 self._health.bad(other)
         raise tries.final_error()
 
-    def _hedged(
+    def _add_hedging(
         self,
         targets: tuple[Target, ...],
         after_s: float,
-        attempt: Callable[[Target, float], Awaitable[_Served]],
-    ) -> Callable[[Target, float], Awaitable[_Served]]:
+        attempt: Callable[[Target, float], Awaitable[_TargetReply]],
+    ) -> Callable[[Target, float], Awaitable[_TargetReply]]:
         """Calls a second target if the first one is slow, and takes the first reply."""
         if after_s <= 0 or len(targets) < 2:
             return attempt
@@ -175,7 +181,7 @@ class Dispatch:
             others = [other for other in targets if other != target]
             return order(others, self._health, self._rng)[0]
 
-        return lambda target, share_s: first_of(
+        return lambda target, share_s: race_with_delay(
             lambda: attempt(target, share_s),
             lambda: attempt(second(target), share_s),
             after_s,
@@ -184,32 +190,32 @@ class Dispatch:
 
     async def _attempt(
         self, exchange: Exchange, target: Target, limit: Deadline, share_s: float
-    ) -> _Served:
+    ) -> _TargetReply:
         turn = self._backends[target.provider].turn(exchange.request, target.model)
         timeouts = exchange.route.timeouts
         if not exchange.request.stream:
             answer = await limit.within(turn.answer(), share_s, "for the full response")
             check_answer(answer, exchange.request)
-            return _Served(target, turn, _named(answer, target, exchange, self._clock))
+            return _TargetReply(target, turn, _fill_metadata(answer, target, exchange, self._clock))
         stream = turn.events()
-        first = Patience(timeouts.first_token_s, limit, "for its first token")
-        later = Patience(timeouts.between_tokens_s, limit, "for its next token")
+        first = IdleTimeout(timeouts.first_token_s, limit, "for its first token")
+        later = IdleTimeout(timeouts.between_tokens_s, limit, "for its next token")
         # When hedging, only a token shows which target is faster.
         relay_after_s = math.inf if exchange.route.hedge_after_s > 0 else RELAY_AFTER_S
         try:
             head = await _head(stream, first, relay_after_s)
-            check_begin(head, exchange.request)
+            check_stream_start(head, exchange.request)
         except BaseException:
             first.close()
             await _close(stream)
             raise
-        name = partial(_named, target=target, exchange=exchange, clock=self._clock)
-        check = partial(check_begin, request=exchange.request)
-        return _Served(target, turn, _Relayed(head, stream, first, later, name, check))
+        name = partial(_fill_metadata, target=target, exchange=exchange, clock=self._clock)
+        check = partial(check_stream_start, request=exchange.request)
+        return _TargetReply(target, turn, _RelayStream(head, stream, first, later, name, check))
 
 
 @dataclass(slots=True)
-class _Tries:
+class _RetryState:
     """Tracks each target's attempt count and earliest retry time for one request."""
 
     clock: Clock
@@ -263,7 +269,7 @@ class _Tries:
         backoff_s = self.route.retries.backoff_s * 2 ** self.calls[target.name]
         self.calls[target.name] += 1
         self.last = failure
-        is_wrong = failure.upstream_status in _REQUEST_IS_WRONG and not failure.retryable
+        is_wrong = failure.upstream_status in _BAD_REQUEST_STATUSES and not failure.retryable
         if is_wrong and failure.details.error.get("code") != TOO_LONG:
             raise failure
         # A target that was too slow may still be working on the answer, and will bill for it.
@@ -283,7 +289,7 @@ class _Tries:
         return last
 
 
-def _of_conversation(request: ChatRequest) -> random.Random | None:
+def _conversation_rng(request: ChatRequest) -> random.Random | None:
     """Returns an RNG seeded by the conversation's start, so turns hit the same prompt cache."""
     roles = [message.role for message in request.messages]
     if "assistant" not in roles:
@@ -293,7 +299,7 @@ def _of_conversation(request: ChatRequest) -> random.Random | None:
 
 
 @contextmanager
-def _noting_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
+def _track_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
     """Records a target that may bill for the request but returned no usable response."""
     try:
         yield
@@ -303,7 +309,7 @@ def _noting_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
         raise
 
 
-async def _head(stream: Stream, timeout: Patience, after_s: float) -> list[Event]:
+async def _head(stream: Stream, timeout: IdleTimeout, after_s: float) -> list[Event]:
     """Reads events up to the first token, or the first heartbeat after ``after_s`` seconds.
 
     Raises UpstreamFailed if the stream ends first.
@@ -315,17 +321,17 @@ async def _head(stream: Stream, timeout: Patience, after_s: float) -> list[Event
         while True:
             events = await timeout.next(stream)
             head += events
-            if any(map(_counts, events)) or loop.time() >= relay_at:
+            if any(map(_is_content_or_finish, events)) or loop.time() >= relay_at:
                 return head
     raise UpstreamFailed(EMPTY)
 
 
-def _counts(event: Event) -> bool:
+def _is_content_or_finish(event: Event) -> bool:
     """Whether an event carries content or finishes a choice."""
     return isinstance(event, (*CONTENT, Finished))
 
 
-class _Relayed:
+class _RelayStream:
     """Relays buffered events to the client, then the rest of the stream with timeouts.
 
     ``first`` is the timeout before the first token and ``later`` applies after it. ``name`` fills
@@ -337,8 +343,8 @@ class _Relayed:
         self,
         head: list[Event],
         stream: Stream,
-        first: Patience,
-        later: Patience,
+        first: IdleTimeout,
+        later: IdleTimeout,
         name: Callable[[Started], Started],
         check: Callable[[list[Event]], None],
     ) -> None:
@@ -351,15 +357,15 @@ class _Relayed:
         self._named = False
         self._has_content = False
 
-    def __aiter__(self) -> _Relayed:
+    def __aiter__(self) -> _RelayStream:
         return self
 
     async def __anext__(self) -> list[Event]:
         if self._has_content:
             return await self._later.next(self._stream)
-        return self._begun(await self._early())
+        return self._handle_start(await self._next_initial_events())
 
-    async def _early(self) -> list[Event]:
+    async def _next_initial_events(self) -> list[Event]:
         """The next events before the first token."""
         if self._head is not None:
             head, self._head = self._head, None
@@ -369,8 +375,8 @@ class _Relayed:
         except StopAsyncIteration:
             raise UpstreamFailed(EMPTY) from None
 
-    def _begun(self, events: list[Event]) -> list[Event]:
-        if any(map(_counts, events)):
+    def _handle_start(self, events: list[Event]) -> list[Event]:
+        if any(map(_is_content_or_finish, events)):
             self._check(events)
             self._has_content = True
             self._first.close()
@@ -390,7 +396,7 @@ class _Relayed:
         await _close(self._stream)
 
 
-def _named(start: _Start, target: Target, exchange: Exchange, clock: Clock) -> _Start:
+def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clock) -> _Start:
     """Adds an id, a model and a time to an answer or its start, if the provider sent none."""
     if start.id and start.model and start.created_s:
         return start
@@ -402,7 +408,7 @@ def _named(start: _Start, target: Target, exchange: Exchange, clock: Clock) -> _
     )
 
 
-async def _drop(served: _Served) -> None:
+async def _drop(served: _TargetReply) -> None:
     if not isinstance(served.reply, Answer):
         await _close(served.reply)
 
@@ -413,7 +419,7 @@ async def _close(stream: Stream) -> None:
         await close()
 
 
-async def first_of(
+async def race_with_delay(
     first: Callable[[], Awaitable[_T]],
     second: Callable[[], Awaitable[_T]],
     after_s: float,

@@ -83,7 +83,7 @@ class EchoTurn(Turn):
 
 def _part(request: ChatRequest) -> tuple[Part, bool]:
     """Returns the response part and whether it is a tool call."""
-    tool = _demanded(request)
+    tool = _forced_tool(request)
     text = _last_text(request)
     if tool is not None:
         arguments = orjson.dumps({"echo": text}).decode()
@@ -93,7 +93,7 @@ def _part(request: ChatRequest) -> tuple[Part, bool]:
     return Text(PREFACE + text), False
 
 
-def _demanded(request: ChatRequest) -> Tool | None:
+def _forced_tool(request: ChatRequest) -> Tool | None:
     choice = request.tool_choice
     if choice is None or choice.mode not in ("any", "one"):
         return None

@@ -31,23 +31,23 @@ def check_answer(answer: Answer, request: ChatRequest) -> None:
         message = choice.get("message") or {}
         if any(value for name, value in message.items() if name != "role"):
             return
-    if _must_say_something(request):
+    if _requires_content(request):
         details = UpstreamDetails(usage=answer.usage)
         raise UnreadableAnswer(EMPTY, retryable=True, details=details)
 
 
-def check_begin(events: Iterable[Event], request: ChatRequest) -> None:
+def check_stream_start(events: Iterable[Event], request: ChatRequest) -> None:
     """Raises UnreadableAnswer if a stream unexpectedly finishes before any content."""
     ended = False
     for event in events:
         if isinstance(event, CONTENT):
             return
         ended = ended or (isinstance(event, Finished) and event.stop in _DONE)
-    if ended and _must_say_something(request):
+    if ended and _requires_content(request):
         raise UnreadableAnswer(EMPTY, retryable=True)
 
 
-def _must_say_something(request: ChatRequest) -> bool:
+def _requires_content(request: ChatRequest) -> bool:
     """Whether an empty response to this request is an error.
 
     A prompt may already be complete, a stop sequence may come first, and some models add nothing

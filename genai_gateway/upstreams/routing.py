@@ -10,11 +10,11 @@ from itertools import groupby
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import ChatRequest, Media, Tool
 from tondo.genai_gateway.errors import CannotTranslate
-from tondo.genai_gateway.money.tokens import estimated_words
+from tondo.genai_gateway.money.tokens import estimate_text_tokens
 
-_FAILURES_TO_COOL = 3
-_COOL_S = 5.0
-_LONGEST_COOL_S = 120.0
+_FAILURE_THRESHOLD = 3
+_COOLDOWN_S = 5.0
+_MAX_COOLDOWN_S = 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Route:
 
 
 @dataclass(slots=True)
-class _State:
+class _TargetState:
     failures: int = 0
     cooled: int = 0
     until: int = 0
@@ -98,7 +98,7 @@ class Health:
     """Pauses targets that fail. A new pause never shortens the current one."""
 
     clock: Clock
-    _states: dict[str, _State] = field(default_factory=dict)
+    _states: dict[str, _TargetState] = field(default_factory=dict)
 
     def good(self, target: Target) -> None:
         """Resets a target's failure count after a successful call."""
@@ -106,17 +106,17 @@ class Health:
 
     def bad(self, target: Target, wait_s: float = 0.0) -> None:
         """Notes a failure; the target pauses after three in a row, or for ``wait_s``."""
-        state = self._states.setdefault(target.name, _State())
+        state = self._states.setdefault(target.name, _TargetState())
         state.failures += 1
         cooldown_s = wait_s
-        if state.failures >= _FAILURES_TO_COOL:
-            cooldown_s = max(cooldown_s, min(_COOL_S * 2.0**state.cooled, _LONGEST_COOL_S))
+        if state.failures >= _FAILURE_THRESHOLD:
+            cooldown_s = max(cooldown_s, min(_COOLDOWN_S * 2.0**state.cooled, _MAX_COOLDOWN_S))
             state.cooled += 1
             state.failures = 0
         if cooldown_s > 0:
             state.until = max(state.until, self.clock.now() + round(cooldown_s * SECOND))
 
-    def rests_until(self, target: Target) -> int:
+    def paused_until(self, target: Target) -> int:
         """When the target's pause ends; 0 if it has none."""
         state = self._states.get(target.name)
         return state.until if state and state.until > self.clock.now() else 0
@@ -128,22 +128,25 @@ def order(targets: Sequence[Target], health: Health, rng: random.Random) -> list
         return list(targets)
     ordered: list[Target] = []
     for _, group in groupby(sorted(targets, key=lambda t: t.priority), lambda t: t.priority):
-        ordered += sorted(group, key=lambda t: _lot(t, rng))
-    return sorted(ordered, key=health.rests_until)
+        ordered += sorted(group, key=lambda t: _sampling_key(t, rng))
+    return sorted(ordered, key=health.paused_until)
 
 
-def _lot(target: Target, rng: random.Random) -> float:
+def _sampling_key(target: Target, rng: random.Random) -> float:
     """A sort key for weighted random sampling without replacement (Efraimidis, Spirakis)."""
     return rng.expovariate(target.weight) if target.weight > 0 else float("inf")
 
 
-def capable(route: Route, request: ChatRequest) -> tuple[Target, ...]:
+def eligible_targets(route: Route, request: ChatRequest) -> tuple[Target, ...]:
     """The targets that can process a request. Raises CannotTranslate if there are none."""
     if not any(target.lacks or target.context_tokens for target in route.targets):
         return route.targets
     # Only text is counted: the tokens of media are a guess, which must not exclude a target.
     tokenizers = {target.tokenizer for target in route.targets if target.context_tokens}
-    needs, tokens = needs_of(request), {name: estimated_words(request, name) for name in tokenizers}
+    needs, tokens = (
+        required_capabilities(request),
+        {name: estimate_text_tokens(request, name) for name in tokenizers},
+    )
     eligible = tuple(t for t in route.targets if not (t.lacks & needs) and _fits(t, tokens))
     if eligible:
         return eligible
@@ -161,7 +164,7 @@ def capable(route: Route, request: ChatRequest) -> tuple[Target, ...]:
     )
 
 
-def needs_of(request: ChatRequest) -> frozenset[str]:
+def required_capabilities(request: ChatRequest) -> frozenset[str]:
     """Returns the required capabilities: images, audios, documents, tools, schema or choices."""
     needs = {f"{part.kind}s" for part in request.parts() if isinstance(part, Media)}
     if any(isinstance(tool, Tool) for tool in request.tools):

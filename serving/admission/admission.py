@@ -17,21 +17,21 @@ from tondo.features.system.request_caller import CALLER
 from tondo.serving.admission.lane import Lane, Outcomes
 from tondo.serving.admission.shedding import RANKS, TARGET, LoopLag, Shedding, rank_of
 from tondo.serving.capacity.busy import BUSY
-from tondo.serving.capacity.cpu_affinity import roam
+from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import OverItsShare, Overloaded
 from tondo.serving.inputs.body import MAX_BODY, too_large
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.access import subject_of
 
-_MOST = 512
-_MOST_OF_ONE = _MOST // 2
-_USUAL = _MOST // 2
+_MAX_IN_FLIGHT = 512
+_MAX_PER_MODEL = _MAX_IN_FLIGHT // 2
+_SOFT_LIMIT = _MAX_IN_FLIGHT // 2
 """The number of requests that may be in flight regardless of their rank."""
-_CHEAP = 1_000
+_CHEAP_US = 1_000
 """Requests that take no longer than this (µs) delay no others and need no estimate."""
-_LANES = 20_000
-_LATER = "Try again after the number of seconds in Retry-After."
+_MAX_LANES = 20_000
+_RETRY_HINT = "Try again after the number of seconds in Retry-After."
 TIMEOUT = b"x-request-timeout-seconds"
 DIRECT = b":direct"
 """Marks requests that the front door cannot count. No HTTP client can send this header."""
@@ -39,7 +39,9 @@ _LENGTH = b"content-length"
 LONG = 32 * 1024 - 1
 """A longer body (bytes) can have hundreds of rows, which take milliseconds or even seconds."""
 _LONG_SIZE = LONG.bit_length()
-_BESIDE = ThreadPoolExecutor(2, thread_name_prefix="tondo:long", initializer=roam)
+_LONG_REQUEST_POOL = ThreadPoolExecutor(
+    2, thread_name_prefix="tondo:long", initializer=unpin_thread
+)
 T = TypeVar("T")
 
 
@@ -90,14 +92,14 @@ class Admitted(Deadline):
             if took > self._lane.late_us:
                 outcomes.late += 1
 
-    def weighed(self, length: int) -> Admitted:
+    def check_cost(self, length: int) -> Admitted:
         """Checks the request again with the real length of its body and the current load.
 
         Raises the same errors as ``Admission.enter``.
         """
         size, admission = length.bit_length(), self._admission
-        if size != self._size or admission.in_flight >= _USUAL:
-            self._expected = admission.weighed(self._lane, length, self.left())
+        if size != self._size or admission.in_flight >= _SOFT_LIMIT:
+            self._expected = admission.check_cost(self._lane, length, self.left())
             self._size = size
         return self
 
@@ -112,10 +114,10 @@ class Admitted(Deadline):
         Waiting for a model does not block other requests. Neither does a long request, which runs
         in a separate thread.
         """
-        timed = partial(self.timed, answer=answer)
-        return await predictor.answered(timed, _BESIDE if self.is_long else None)
+        timed = partial(self.run_timed, answer=answer)
+        return await predictor.answered(timed, _LONG_REQUEST_POOL if self.is_long else None)
 
-    def timed(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
+    def run_timed(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
         """Runs ``answer`` and records its duration. Raises DeadlinePassed."""
         self.check()
         if predictor.may_wait:  # waiting for another process uses no CPU here, so it is not timed
@@ -139,8 +141,8 @@ class Admitted(Deadline):
             admission.waiting_beside -= expected
         else:
             admission.waiting -= expected
-        if took_us > _CHEAP or (expected and took_us):
-            lane.learn(self._size, took_us)
+        if took_us > _CHEAP_US or (expected and took_us):
+            lane.update_estimate(self._size, took_us)
         elif took_us:
             lane.short += 1
             lane.short_us += took_us
@@ -148,7 +150,7 @@ class Admitted(Deadline):
             admission.spent(lane, took_us)
 
 
-class _Direct(Admitted):
+class _DirectRequest(Admitted):
     """An admitted request that the front door cannot count."""
 
     __slots__ = ()
@@ -182,7 +184,7 @@ class Admission:
         self.in_flight = 0
         self.waiting = self.waiting_beside = 0.0
 
-    async def let_in(self, path: str, headers: Mapping[bytes, bytes], came: int = 0) -> Admitted:
+    async def admit(self, path: str, headers: Mapping[bytes, bytes], came: int = 0) -> Admitted:
         """Calls ``enter`` as soon as the response to a preceding long request has been sent."""
         # Not in ``enter``: short requests that are answered at once never reach a model's process.
         CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
@@ -196,10 +198,10 @@ class Admission:
         Raises TooLarge, Overloaded, or DeadlinePassed if the request allows too little time.
         """
         if self._policies is not self._predictor.policies:
-            self._forget()
+            self._reset_lanes()
         lane = self._paths.get(path) or self._lane(path)
         timeout, now = headers.get(TIMEOUT), self._clock.now()
-        allowed = budget = lane.budget if timeout is None else _micros(timeout)
+        allowed = budget = lane.budget if timeout is None else _parse_timeout(timeout)
         if came:
             budget -= (perf_counter_ns() - came) // 1_000
         else:
@@ -207,16 +209,16 @@ class Admission:
         length = int(headers.get(_LENGTH, 0))
         size = length.bit_length()
         expected = lane.costs[size] if length <= MAX_BODY else 0.0
-        waiting = self._before(size)
+        waiting = self._queued_work(size)
         if (
             not self.shedding.is_calm
             or size > _LONG_SIZE
             or waiting + expected > budget
-            or self.in_flight >= _USUAL
+            or self.in_flight >= _SOFT_LIMIT
             or length > MAX_BODY
         ):
             try:
-                self._check_closely(lane, length, budget, waiting, expected, now)
+                self._check_capacity(lane, length, budget, waiting, expected, now)
             except Overloaded:
                 BUSY.refused += int(lane.cost(size) * 1_000)  # another replica could have answered
                 raise
@@ -224,17 +226,17 @@ class Admission:
         if not self._lag.is_watching:
             self._lag.watch()
         until = now + budget
-        kind = _Direct if not came and DIRECT in headers else Admitted
+        kind = _DirectRequest if not came and DIRECT in headers else Admitted
         admitted = kind(self, self._clock, until - allowed, until, lane, size, expected)
         set_deadline(admitted)
         return admitted
 
-    def weighed(self, lane: Lane, length: int, left: int) -> float:
+    def check_cost(self, lane: Lane, length: int, left: int) -> float:
         """The expected cost of a request with that body length. Raises if it must be refused."""
         size = length.bit_length()
-        expected, waiting = lane.costs[size], self._before(size)
-        if waiting + expected > left or self.in_flight >= _USUAL:
-            self._check_closely(lane, length, left, waiting, expected, self._clock.now())
+        expected, waiting = lane.costs[size], self._queued_work(size)
+        if waiting + expected > left or self.in_flight >= _SOFT_LIMIT:
+            self._check_capacity(lane, length, left, waiting, expected, self._clock.now())
         return expected
 
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
@@ -251,7 +253,7 @@ class Admission:
         """
         if status != 504 or (timeout := headers.get(TIMEOUT)) is None:
             return status == 429 or status >= 500
-        return _micros(timeout) >= (self._paths.get(path) or self._lane(path)).late_us
+        return _parse_timeout(timeout) >= (self._paths.get(path) or self._lane(path)).late_us
 
     def outcomes(self, *, is_direct: bool = False) -> dict[str, tuple[int, int, int]]:
         """Returns the successful, failed and late request counts of each model."""
@@ -272,19 +274,19 @@ class Admission:
         self._active.add(lane.name)
         lane.spend(cost, 1 / len(self._active), self._clock.now())
 
-    def _before(self, size: int) -> float:
+    def _queued_work(self, size: int) -> float:
         """The work queued before a request; ``size`` is the bit length of its body length."""
         return self.waiting if size <= _LONG_SIZE else self.waiting_beside
 
-    def _check_closely(
+    def _check_capacity(
         self, lane: Lane, length: int, budget: int, waiting: float, expected: float, now: int
     ) -> None:
         """Raises an error if the request must be refused."""
         if length > MAX_BODY:
             raise too_large(length)
-        if lane.busy >= _MOST_OF_ONE:
+        if lane.busy >= _MAX_PER_MODEL:
             what = f"{lane.busy} requests for {lane.name} are already in flight"
-            raise _refused(OverItsShare(what, _LATER), waiting)
+            raise _with_retry_after(OverItsShare(what, _RETRY_HINT), waiting)
         is_long = length.bit_length() > _LONG_SIZE
         rank = self._open_rank(lane, now, is_long)
         queue = self.shedding.wait + waiting
@@ -300,13 +302,13 @@ class Admission:
         # Less important requests are refused as long as this one is, if they are in its queue.
         (self.shedding_beside if is_long else self.shedding).close(rank, now)
         what = f"the request would be late after {queue / 1_000:.0f} ms of queued work"
-        raise _refused(Overloaded(what, _LATER), queue)
+        raise _with_retry_after(Overloaded(what, _RETRY_HINT), queue)
 
     def _open_rank(self, lane: Lane, now: int, is_long: bool) -> int:
         """The rank of the next request in a lane. Raises Overloaded while that rank is closed."""
         shedding, beside = self.shedding, self.shedding_beside
         rank = rank_of(lane.tier, lane.is_over(1 / max(len(self._active), 1), now))
-        is_full = self.in_flight >= _USUAL + _USUAL * (RANKS - rank) // RANKS
+        is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANKS - rank) // RANKS
         if is_full:
             shedding.close(rank, now)
         closed = shedding if is_full or rank >= shedding.open(now) else None
@@ -314,7 +316,9 @@ class Admission:
             closed = beside
         if closed is not None:
             what = f"the replica is overloaded and refuses requests of tier {lane.tier}"
-            raise _refused(Overloaded(what, _LATER), closed.reopens(rank, now))
+            raise _with_retry_after(
+                Overloaded(what, _RETRY_HINT), closed.time_until_open(rank, now)
+            )
         if shedding.is_calm and beside.is_calm:
             self._active.clear()
         return rank
@@ -332,14 +336,14 @@ class Admission:
         self.shedding.heard(wait, self._clock.now())
         return wait > TARGET
 
-    def _forget(self) -> None:
+    def _reset_lanes(self) -> None:
         self._policies = self._predictor.policies
         self._paths, self._lanes = {}, {}
 
     def _lane(self, path: str) -> Lane:
         """The lane of a model, the same for all interfaces, or of a feature service."""
-        if len(self._paths) >= _LANES:
-            self._forget()
+        if len(self._paths) >= _MAX_LANES:
+            self._reset_lanes()
         subject = subject_of(path)
         if subject not in self._lanes:
             kind, _, name = subject.partition("/")
@@ -351,7 +355,7 @@ class Admission:
 
     def _outcomes_of(self, model: str) -> Outcomes:
         """Returns a model's counters, which outlive its lane. Evicts unused ones when full."""
-        if model not in self._outcomes and len(self._outcomes) >= _LANES:
+        if model not in self._outcomes and len(self._outcomes) >= _MAX_LANES:
             self._outcomes = {name: o for name, o in self._outcomes.items() if any(o.data())}
         return self._outcomes.setdefault(model, Outcomes())
 
@@ -364,7 +368,7 @@ def headers_of(length: int, left_us: int | None = None) -> dict[bytes, bytes]:
     return headers
 
 
-def _micros(timeout: bytes) -> int:
+def _parse_timeout(timeout: bytes) -> int:
     try:
         seconds = float(timeout)
     except ValueError:
@@ -377,7 +381,7 @@ def _micros(timeout: bytes) -> int:
     return int(seconds * SECOND)
 
 
-def _refused(error: Overloaded, wait: float) -> Overloaded:
+def _with_retry_after(error: Overloaded, wait: float) -> Overloaded:
     """Sets an error's Retry-After from the expected wait (µs)."""
     error.retry_after_s = max(-int(-wait // SECOND), 1)
     return error

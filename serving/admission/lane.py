@@ -37,7 +37,7 @@ class Outcomes:
 
 _SIZES = MAX_BODY.bit_length() + 1
 _BURST = 100.0 * MILLISECOND
-_SLOWLY = 16
+_SMOOTHING = 16
 
 
 class Lane:
@@ -77,10 +77,10 @@ class Lane:
         self.tokens = _BURST
         self.filled = 0
 
-    def learn(self, size: int, cost: int) -> None:
+    def update_estimate(self, size: int, cost: int) -> None:
         """Updates the estimate for a size with the cost of a request."""
         estimate = self.costs[size]
-        self.costs[size] = cost if cost < estimate else estimate + (cost - estimate) / _SLOWLY
+        self.costs[size] = cost if cost < estimate else estimate + (cost - estimate) / _SMOOTHING
 
     def cost(self, size: int) -> float:
         """The estimated cost of a request of that size."""
@@ -88,16 +88,16 @@ class Lane:
 
     def doubt(self, size: int) -> None:
         """Lowers the estimate after a refusal, so that another request is soon admitted."""
-        self.costs[size] -= self.costs[size] / _SLOWLY
+        self.costs[size] -= self.costs[size] / _SMOOTHING
 
     def spend(self, cost: int, share: float, now: int) -> None:
         """Takes time from the model's token bucket, which refills with its share of all time."""
-        self.tokens = max(self._filled(share, now) - cost, -_BURST)
+        self.tokens = max(self._tokens_at(share, now) - cost, -_BURST)
         self.filled = now
 
     def is_over(self, share: float, now: int) -> bool:
         """Whether the model has recently used more than its share."""
-        return self._filled(share, now) < 0
+        return self._tokens_at(share, now) < 0
 
-    def _filled(self, share: float, now: int) -> float:
+    def _tokens_at(self, share: float, now: int) -> float:
         return min(self.tokens + max(now - self.filled, 0) * share, _BURST)

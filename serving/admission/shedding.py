@@ -51,7 +51,7 @@ class LoopLag:
 RANKS = 2 * len(TIERS)
 TARGET = 20 * MILLISECOND
 _INTERVAL = 100 * MILLISECOND
-_REOPENS = 250 * MILLISECOND
+_REOPEN_INTERVAL = 250 * MILLISECOND
 
 
 def rank_of(tier: int, is_over: bool) -> int:
@@ -92,7 +92,7 @@ class Shedding:
         if self.is_calm:
             return RANKS
         self._since = min(self._since, now)  # the clock may have been set back
-        reopened = self._open + (now - self._since) // _REOPENS
+        reopened = self._open + (now - self._since) // _REOPEN_INTERVAL
         self.is_calm = reopened >= RANKS
         return min(reopened, RANKS)
 
@@ -101,6 +101,6 @@ class Shedding:
         self._open = max(min(rank, self.open(now)), 1)
         self._since, self.is_calm = now, False
 
-    def reopens(self, rank: int, now: int) -> int:
+    def time_until_open(self, rank: int, now: int) -> int:
         """How long a rank stays closed if the load does not increase."""
-        return max(self._since + (rank + 1 - self._open) * _REOPENS - now, 0)
+        return max(self._since + (rank + 1 - self._open) * _REOPEN_INTERVAL - now, 0)

@@ -11,9 +11,9 @@ from time import perf_counter_ns
 from typing import Any
 
 JsonAnswer = dict[str, Any]
-_SCORES = 1_000
+_MAX_SCORES = 1_000
 """The number of recent scores that a replica retains per arm."""
-_COUNTED = ("requests", "failed", "degraded", "late")
+_COUNTERS = ("requests", "failed", "degraded", "late")
 _log = logging.getLogger("tondo.serving")
 
 
@@ -51,7 +51,7 @@ class Tally:
 
     def counts(self) -> dict[str, int]:
         """Returns the request counters, without the failure reason and the scores."""
-        return {name: getattr(self, name) for name in _COUNTED}
+        return {name: getattr(self, name) for name in _COUNTERS}
 
 
 class Evidence:
@@ -61,7 +61,7 @@ class Evidence:
         self._model = model
         self._late_us = late_us
         self._tallies = defaultdict[str, Tally](Tally)
-        self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_SCORES))
+        self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_MAX_SCORES))
 
     def observe(self, arm: str, answer: Callable[[], JsonAnswer]) -> JsonAnswer:
         """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
@@ -109,7 +109,7 @@ def is_complete(answer: JsonAnswer) -> bool:
     return all(isfinite(each) for each in answer["predictions"] if isinstance(each, float))
 
 
-def merged(reports: Iterable[Mapping[str, Any]]) -> dict[str, Tally]:
+def merge_tallies(reports: Iterable[Mapping[str, Any]]) -> dict[str, Tally]:
     """The sum of the data that several replicas reported."""
     tallies = defaultdict[str, Tally](Tally)
     for report in reports:

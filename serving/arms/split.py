@@ -19,7 +19,7 @@ SHADOW = "shadow"
 """The arm that scores requests without its predictions being returned."""
 CANARY = "canary"
 """The arm that serves a growing fraction of units."""
-_PLACES = 1 << 64
+_HASH_RANGE = 1 << 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Split:
         return cls(**{**data, "by": tuple(data["by"])})
 
 
-def served_as(model: str, arm: str) -> str:
+def serving_name(model: str, arm: str) -> str:
     """The name under which the replicas serve an arm of a model."""
     return model if arm == CURRENT else f"{model}@{arm}"
 
@@ -78,7 +78,7 @@ class Assignment:
         total = 0.0
         for arm, share in split.shares.items():
             total += share
-            self._bounds.append((round(total * _PLACES), arm))
+            self._bounds.append((round(total * _HASH_RANGE), arm))
         # Units before the first arm belong to the current version.
         self._start = self._bounds[0][0] if CURRENT in split.shares else 0
 
@@ -92,18 +92,18 @@ class Assignment:
             return CURRENT
         by = self._by or keys
         unit = _unit(rows[0], by)
-        arm = self._of(unit)
+        arm = self._arm_for_unit(unit)
         if arm == CURRENT:
             return CURRENT
         others = {_unit(row, by) for row in rows[1:]} - {unit}
         if self._arm_key is not None:
             return CURRENT if others else arm
-        return arm if all(self._of(other) == arm for other in others) else CURRENT
+        return arm if all(self._arm_for_unit(other) == arm for other in others) else CURRENT
 
-    def _of(self, unit: bytes) -> str:
-        position, end = _place(unit, self._key), self._bounds[-1][0]
+    def _arm_for_unit(self, unit: bytes) -> str:
+        position, end = _hash_unit(unit, self._key), self._bounds[-1][0]
         if self._arm_key is not None and self._start <= position < end:
-            offset = _place(unit, self._arm_key) * (end - self._start) // _PLACES
+            offset = _hash_unit(unit, self._arm_key) * (end - self._start) // _HASH_RANGE
             position = self._start + offset
         return next((arm for bound, arm in self._bounds if position < bound), CURRENT)
 
@@ -119,5 +119,5 @@ def _unit(row: Mapping[str, object], by: Sequence[str]) -> bytes:
     return orjson.dumps(values, default=str)
 
 
-def _place(unit: bytes, key: bytes) -> int:
+def _hash_unit(unit: bytes, key: bytes) -> int:
     return int.from_bytes(blake2b(unit, digest_size=8, key=key).digest())

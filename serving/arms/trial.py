@@ -11,11 +11,11 @@ from typing import Any
 
 from tondo.features.errors import DeadlinePassed
 from tondo.serving.arms.evidence import Evidence, JsonAnswer, is_complete
-from tondo.serving.arms.split import CURRENT, SHADOW, Assignment, Split, served_as
-from tondo.serving.capacity.cpu_affinity import roam
+from tondo.serving.arms.split import CURRENT, SHADOW, Assignment, Split, serving_name
+from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 
-_REST = 49
+_PAUSE_FACTOR = 49
 """Shadows pause for this multiple of each request's duration, so they use 2% of a core.
 
 Under load a request takes longer, and so does the pause.
@@ -31,11 +31,13 @@ class Shadows:
 
     def submit(self, work: Callable[[], object]) -> None:
         """Queues work on the shadow thread."""
-        self._thread = self._thread or ThreadPoolExecutor(1, "tondo:shadow", initializer=roam)
+        self._thread = self._thread or ThreadPoolExecutor(
+            1, "tondo:shadow", initializer=unpin_thread
+        )
         self._thread.submit(work)
 
 
-class ShadowTurns:
+class ShadowThrottle:
     """Rate-limits one shadow. Multiple shadows split the time budget equally."""
 
     def __init__(self, shadows: Shadows) -> None:
@@ -48,20 +50,20 @@ class ShadowTurns:
         if self._is_busy or perf_counter_ns() < self._free_at:
             return
         self._is_busy = True
-        self._shadows.submit(lambda: self._do(work))
+        self._shadows.submit(lambda: self._run(work))
 
-    def _do(self, work: Callable[[], object]) -> None:
+    def _run(self, work: Callable[[], object]) -> None:
         started = perf_counter_ns()
         with suppress(Exception):
             work()
         ended = perf_counter_ns()
-        self._free_at = ended + _REST * self._shadows.count * (ended - started)
+        self._free_at = ended + _PAUSE_FACTOR * self._shadows.count * (ended - started)
         self._is_busy = False
 
 
-_FEW = 32
+_MAX_SHADOW_ROWS = 32
 """The maximum number of rows that a shadow scores per request. More would hold the GIL."""
-Ask = Callable[[str, int | None], JsonAnswer]
+PredictFn = Callable[[str, int | None], JsonAnswer]
 """Predicts with the named model, optionally limited to the first N rows."""
 Load = Callable[[DesiredModel], object]
 """Starts loading a model."""
@@ -76,10 +78,10 @@ class Trial:
         self._load = load
         self._assignment = Assignment(split)
         self._evidence = Evidence(split.late_us, split.model)
-        self._turns = ShadowTurns(shadows)
+        self._turns = ShadowThrottle(shadows)
 
     def answer(
-        self, rows: Sequence[Mapping[str, object]], keys: Sequence[str], ask: Ask
+        self, rows: Sequence[Mapping[str, object]], keys: Sequence[str], ask: PredictFn
     ) -> JsonAnswer:
         """Predicts with the rows' arm, falling back to the current version on failure.
 
@@ -90,7 +92,7 @@ class Trial:
         started = perf_counter_ns()
         if arm != CURRENT:
             try:
-                answer = self._observed(arm, ask)
+                answer = self._call_arm(arm, ask)
                 if is_complete(answer):
                     return answer
             except NeedsThread:
@@ -103,8 +105,8 @@ class Trial:
                 failure = error
         baseline: Sequence[Any] = ()
         try:
-            answer = self._observed(CURRENT, ask)
-            baseline = answer["predictions"][:_FEW]
+            answer = self._call_arm(CURRENT, ask)
+            baseline = answer["predictions"][:_MAX_SHADOW_ROWS]
             if failure is not None:
                 self._evidence.fail(arm, failure)
             return answer
@@ -122,9 +124,9 @@ class Trial:
         """The evidence so far, as JSON data."""
         return {"stage": self.split.stage, "since": self._since, "arms": self._evidence.data()}
 
-    def _observed(self, arm: str, predict: Ask, max_rows: int | None = None) -> JsonAnswer:
+    def _call_arm(self, arm: str, predict: PredictFn, max_rows: int | None = None) -> JsonAnswer:
         return self._evidence.observe(
-            arm, partial(predict, served_as(self.split.model, arm), max_rows)
+            arm, partial(predict, serving_name(self.split.model, arm), max_rows)
         )
 
     def _missed_deadline(self, arm: str, error: DeadlinePassed, started: int) -> None:
@@ -132,9 +134,9 @@ class Trial:
         if perf_counter_ns() - started >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)
 
-    def _score(self, predict: Ask, baseline: Sequence[Any]) -> None:
+    def _score(self, predict: PredictFn, baseline: Sequence[Any]) -> None:
         try:
-            shadow = self._observed(SHADOW, predict, _FEW)
+            shadow = self._call_arm(SHADOW, predict, _MAX_SHADOW_ROWS)
         except NotLoaded as not_loaded:
             self._load(not_loaded.desired)
             return

@@ -13,21 +13,23 @@ from typing import Any
 
 METRIC = "tondo_busy_share"
 """The metric that replicas report: the seconds of work that they receive per second."""
-IMPORTANT = "tondo_has_important_model"
+IMPORTANT_MODEL_METRIC = "tondo_has_important_model"
 """The metric that is 1 if a replica serves a model of tier 1 or 2."""
-SHARE = 0.6
+TARGET_LOAD = 0.6
 """The target load of a replica, as a share of one core. The rest is for bursts of requests."""
 
-Wishes = Sequence[tuple[float, int]]
+ReplicaHistory = Sequence[tuple[float, int]]
 """The history of required replica counts as (start time in s, count), oldest first."""
 
 
-def needed(busy: float, minimum: int, maximum: int) -> int:
+def required_replicas(busy: float, minimum: int, maximum: int) -> int:
     """Returns the replica count for ``busy`` seconds of work per second, within the bounds."""
-    return min(max(math.ceil(busy / SHARE), minimum), maximum)
+    return min(max(math.ceil(busy / TARGET_LOAD), minimum), maximum)
 
 
-def remembered(history: Wishes, count: int, now: float, window_s: float) -> Wishes:
+def update_history(
+    history: ReplicaHistory, count: int, now: float, window_s: float
+) -> ReplicaHistory:
     """Appends a replica count to the history, and drops entries older than ``window_s``."""
     if not history or history[-1][1] != count:
         history = [*history, (now, count)]
@@ -35,16 +37,19 @@ def remembered(history: Wishes, count: int, now: float, window_s: float) -> Wish
     return history[expired:]
 
 
-def settled(history: Wishes, current: int, now: float, up_s: float, down_s: float) -> int:
+def stabilize(history: ReplicaHistory, current: int, now: float, up_s: float, down_s: float) -> int:
     """The number of replicas to run, given that ``current`` are running.
 
     It rises to the smallest number needed within the last ``up_s`` seconds, and falls to the
     largest number needed within the last ``down_s``, so that short changes of load have no effect.
     """
-    return max(min(_lately(history, now - up_s)), min(current, max(_lately(history, now - down_s))))
+    return max(
+        min(_counts_since(history, now - up_s)),
+        min(current, max(_counts_since(history, now - down_s))),
+    )
 
 
-def _lately(history: Wishes, since: float) -> list[int]:
+def _counts_since(history: ReplicaHistory, since: float) -> list[int]:
     """Returns the replica counts that were required after ``since``."""
     past = [count for (_, count), (ended, _) in pairwise(history) if ended > since]
     return [*past, history[-1][1]]
@@ -71,10 +76,10 @@ class ByBusyTime:
             context.capacity_adjusted_min_replicas,
             context.capacity_adjusted_max_replicas,
         )
-        if any(context.aggregated_metrics.get(IMPORTANT, {}).values()):
+        if any(context.aggregated_metrics.get(IMPORTANT_MODEL_METRIC, {}).values()):
             minimum = max(minimum, self._redundant)
         # A restarted controller has no history, and assumes that the current number was needed.
         before = context.policy_state.get("wishes") or [(now, current)]
-        count = needed(sum(busy.values()), minimum, maximum)
-        history = remembered(before, count, now, max(self._up_s, self._down_s))
-        return settled(history, current, now, self._up_s, self._down_s), {"wishes": history}
+        count = required_replicas(sum(busy.values()), minimum, maximum)
+        history = update_history(before, count, now, max(self._up_s, self._down_s))
+        return stabilize(history, current, now, self._up_s, self._down_s), {"wishes": history}

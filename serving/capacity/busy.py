@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from time import perf_counter_ns, process_time_ns
 from typing import Any
 
-CAME = "tondo.came"
+ARRIVAL_KEY = "tondo.came"
 """The key in an ASGI scope for the arrival time of the request (``perf_counter_ns``)."""
 _LONG_NS = 1_000_000
 _RECENT_NS = 5_000_000
@@ -39,7 +39,7 @@ class BusyLoop:
             self._busy_until = ended
             if not self.is_stuck:
                 self.is_stuck = True
-                asyncio.get_running_loop().call_soon(self._resumed)
+                asyncio.get_running_loop().call_soon(self._resume)
 
     async def turn(self) -> None:
         """Waits until the response to a long request has been sent."""
@@ -62,7 +62,7 @@ class BusyLoop:
         longest, self._longest = self._longest, 0
         return longest
 
-    def _resumed(self) -> None:
+    def _resume(self) -> None:
         self.is_stuck = False
 
 
@@ -84,7 +84,7 @@ Times = Sequence[int]
 """In ns: the current time, the CPU time so far, and ``answering`` and ``refused`` of BusyLoop."""
 
 
-def share(before: Times, after: Times) -> float:
+def utilization(before: Times, after: Times) -> float:
     """The seconds of work per second that a process received between two measurements.
 
     Work is the larger of the CPU time of the process and the time that its loop spent on requests,
@@ -109,4 +109,4 @@ class BusyShare:
     def __call__(self) -> float:
         """The load, as a share of one core."""
         before, self._before = self._before, self._now()
-        return share(before, self._before)
+        return utilization(before, self._before)

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 _CHECK_S = 10.0
-_MOST_WAITING = 0.25
+_MAX_WAIT_FRACTION = 0.25
 """A loop that waits for its core for more than this share of the time moves to another."""
 _MOVE_PROBABILITY = 0.5
 _SIBLINGS = "/sys/devices/system/cpu/cpu{}/topology/thread_siblings_list"
@@ -29,11 +29,11 @@ _TIMES = Path("/proc/thread-self/schedstat")
 _everywhere: set[int] = set()
 
 
-def stay() -> None:
+def pin_event_loop() -> None:
     """Pins the running event loop to a core that no other event loop on this machine has.
 
     If there is none left, the kernel schedules the loop as usual. Threads that are started from the
-    loop inherit its core for some seconds, unless they call ``roam`` first.
+    loop inherit its core for some seconds, unless they call ``unpin_thread`` first.
     """
     if sys.platform != "linux":
         return
@@ -41,7 +41,7 @@ def stay() -> None:
     Seat(_everywhere).look()
 
 
-def roam() -> None:
+def unpin_thread() -> None:
     """Lets the calling thread run on all cores of the process."""
     if _everywhere:
         os.sched_setaffinity(0, _everywhere)
@@ -81,7 +81,7 @@ class Seat:
         """Claims a core, or moves off a contended one, and checks again after 10 s."""
         waited, before = self._waited(), self._before
         self._before = waited
-        is_busy = waited - before > _MOST_WAITING * _CHECK_S * 1e9
+        is_busy = waited - before > _MAX_WAIT_FRACTION * _CHECK_S * 1e9
         if self.core is not None:
             self._unpin_threads()
         if self.core is None or (is_busy and self._chance() < _MOVE_PROBABILITY):
@@ -89,8 +89,8 @@ class Seat:
         asyncio.get_running_loop().call_later(_CHECK_S, self.look)
 
     def _move(self) -> None:
-        for core in _spread(self._cores - {self.core}):
-            claim = _claimed(f"{self._name}-{core}")
+        for core in _shuffle_cores(self._cores - {self.core}):
+            claim = _try_claim(f"{self._name}-{core}")
             if claim is not None:
                 os.sched_setaffinity(0, {core})
                 if self._claim is not None:
@@ -107,7 +107,7 @@ class Seat:
                     os.sched_setaffinity(thread, self._cores)
 
 
-def _claimed(name: str) -> socket.socket | None:
+def _try_claim(name: str) -> socket.socket | None:
     claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     try:
         claim.bind("\0" + name)
@@ -117,7 +117,7 @@ def _claimed(name: str) -> socket.socket | None:
     return claim
 
 
-def _spread(cores: Iterable[int]) -> list[int]:
+def _shuffle_cores(cores: Iterable[int]) -> list[int]:
     """Shuffles cores, with second hyperthreads last because they share a core's caches."""
     return sorted(cores, key=lambda core: (_siblings(core).index(core), random.random()))
 

@@ -41,12 +41,12 @@ def path_of(group: Whose) -> str:
     return f"/t{group}" if group and isinstance(group, int) else ""
 
 
-OWN = "tondo-own-"
+DEDICATED_PREFIX = "tondo-own-"
 """The prefix of the names of Serve applications for one model."""
 LEAVING = "DELETING"
 _READY = "RUNNING"
 _FAILED = ("DEPLOY_FAILED", "UNHEALTHY")
-_PLAIN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_SAFE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Needs:
     memory_gb: float = 0
 
 
-NOTHING = Needs()
+NO_RESOURCES = Needs()
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class Own:
     state: str
     running: int = 0
     is_asked: bool = False
-    needs: Needs = NOTHING
+    needs: Needs = NO_RESOURCES
 
     @property
     def is_ready(self) -> bool:
@@ -88,9 +88,9 @@ class Own:
         return self.state in _FAILED and not self.running
 
 
-def may_be_apart(model: str) -> bool:
+def supports_dedicated_replicas(model: str) -> bool:
     """Whether a model's name has only one spelling in a path and is valid for HAProxy."""
-    return _PLAIN.fullmatch(model) is not None
+    return _SAFE_NAME.fullmatch(model) is not None
 
 
 def route_of(model: str) -> str:
@@ -103,6 +103,6 @@ def route_of(model: str) -> str:
     This relies on how Ray writes route prefixes into HAProxy's configuration. ``make test-ray``
     tests that with its newest version.
     """
-    if not may_be_apart(model):
+    if not supports_dedicated_replicas(model):
         raise ValueError(f"{model!r} is not valid in HAProxy's configuration")
     return f"/v1/models/{model}/ /v2/models/{model}"

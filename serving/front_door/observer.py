@@ -27,9 +27,9 @@ _PIPE_BYTES = 1024 * 1024
 _READ_S = 0.05
 """Reading at intervals is cheaper than waking up for each line."""
 _PROBE_S, _RETRY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
-_SUSPENDED = 30 * SECOND
+_SUSPEND_GAP = 30 * SECOND
 """A gap this long between two probes means that the machine was suspended."""
-_PERIODS = 1_000
+_MAX_PERIODS = 1_000
 _log = logging.getLogger("tondo.serving")
 
 
@@ -42,7 +42,7 @@ class Observer:
         self._clock = clock
         self._counts = RequestCounts()
         self._counts.deploy(deployed)
-        self._up: deque[tuple[int, int]] = deque(maxlen=_PERIODS)
+        self._up: deque[tuple[int, int]] = deque(maxlen=_MAX_PERIODS)
         self._is_up = False
         self._probed_at = clock.now()
         self._read_fd, self.log_fd = os.pipe()
@@ -97,12 +97,14 @@ class Observer:
     def _keep_probing(self) -> None:
         with closing(self._connection) as connection:
             while not self._closed.is_set():
-                self._note(self._probe())
+                self._record_probe(self._probe())
                 # The connection stays open until the next probe, to learn at once if HAProxy dies.
                 if connection.sock is None:
                     self._closed.wait(_RETRY_S)
                 elif select.select([connection.sock], [], [], _PROBE_S)[0]:
-                    self._note(True)  # until this moment, when HAProxy closed the connection
+                    self._record_probe(
+                        True
+                    )  # until this moment, when HAProxy closed the connection
 
     def _probe(self) -> bool:
         """Whether HAProxy answers. Without replicas it answers 503, and logs those requests."""
@@ -115,11 +117,11 @@ class Observer:
             return False
         return True
 
-    def _note(self, is_up: bool) -> None:
+    def _record_probe(self, is_up: bool) -> None:
         with self._lock:
             now = max(self._clock.now(), self._probed_at)
             if is_up:
-                continues = self._is_up and now - self._probed_at < _SUSPENDED
+                continues = self._is_up and now - self._probed_at < _SUSPEND_GAP
                 self._up.append((self._up.pop()[0] if continues else now, now))
             self._is_up, self._probed_at = is_up, now
 

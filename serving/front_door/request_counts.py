@@ -29,7 +29,7 @@ _RESPONSE_BROKE_OFF = frozenset({b"SD", b"sD", b"PD", b"DD", b"KD", b"ID", b"RD"
 _EXCLUDED, _UPLOADING = b"excluded", b"uploading"
 
 
-def deployed_in(state: DesiredState) -> Deployed:
+def latency_slos(state: DesiredState) -> Deployed:
     """The models and chains of a desired state, with their latency SLOs."""
     names = dict.fromkeys((model.name for model in state.models), ServingPolicy("").late_us)
     return names | {policy.model: policy.late_us for policy in state.policies}
@@ -69,7 +69,7 @@ class RequestCounts:
     def _count(
         self, status: int, state: bytes, waited: int, note: bytes, path: bytes, times: int
     ) -> None:
-        model, has_version = _model_in(path)
+        model, has_version = _parse_route(path)
         if not model:
             return
         if state in _CLIENT_GAVE_UP:
@@ -91,7 +91,7 @@ class RequestCounts:
 
 
 @lru_cache(maxsize=16_384)
-def _model_in(path: bytes) -> tuple[str, bool]:
+def _parse_route(path: bytes) -> tuple[str, bool]:
     """The model of a prediction route, or "", and whether the path names a version."""
     # Like a replica, this decodes the whole path, and then the name once more.
     match = _PREDICTION.fullmatch(unquote(path.decode("latin-1")))

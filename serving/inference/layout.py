@@ -12,14 +12,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput
-from tondo.training.package.columns import code_of
+from tondo.training.package.columns import category_encoder
 
 Codes = Mapping[str, Mapping[str, int]]
 """The code of each category, by column."""
 _HINT = "Copy the input's parameters from the model's metadata."
 
 
-def in_model_layout(
+def to_model_layout(
     values: NDArray[np.generic],
     parameters: Mapping[str, object],
     columns: Sequence[str],
@@ -71,7 +71,9 @@ def _recode(
 ) -> None:
     """Replaces the client's codes in place, as if it had sent the categories as text."""
     _check_codes(name, column, len(categories))
-    mapping = np.array(list(map(code_of(model_codes), categories)), np.float64)  # None becomes NaN
+    mapping = np.array(
+        list(map(category_encoder(model_codes), categories)), np.float64
+    )  # None becomes NaN
     is_present = ~np.isnan(column)
     column[is_present] = mapping[column[is_present].astype(np.intp)]
 

@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 
 from tondo.features.errors import BadInput
 from tondo.serving.inputs.body import parse_json
-from tondo.serving.inputs.fields import near_names
+from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.tensors import RawBytes, Tensor, read_tensor
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION
 
 OUTPUTS = (PREDICTION, PREDICTED_CLASS)
 """The names of the outputs; only classifiers have the second."""
-_SHAPE = 'Send {"inputs": [{"name": …, "datatype": …, "shape": […], "data": […]}]}.'
+_FORMAT_HINT = 'Send {"inputs": [{"name": …, "datatype": …, "shape": […], "data": […]}]}.'
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,9 @@ def read_infer(body: bytes, json_size: bytes) -> InferRequest:
 
 
 def _read(body: bytes, size: int) -> InferRequest:
-    return checked_request(parse_json(body[:size], _SHAPE), RawBytes(memoryview(body)[size:]))
+    return parse_infer_request(
+        parse_json(body[:size], _FORMAT_HINT), RawBytes(memoryview(body)[size:])
+    )
 
 
 def _is_json(body: bytes) -> bool:
@@ -67,10 +69,10 @@ def _is_json(body: bytes) -> bool:
     return True
 
 
-def checked_request(body: object, raw: RawBytes) -> InferRequest:
+def parse_infer_request(body: object, raw: RawBytes) -> InferRequest:
     """Converts parsed JSON to a request. ``raw`` has the tensors without data in the JSON."""
     if not isinstance(body, dict) or not isinstance(body.get("inputs"), list):
-        raise BadInput("the body has no list of inputs", _SHAPE)
+        raise BadInput("the body has no list of inputs", _FORMAT_HINT)
     tensors = [read_tensor(item, raw) for item in body["inputs"]]
     raw.end()
     by_name = {tensor.name: tensor for tensor in tensors}
@@ -108,7 +110,7 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
     for output in outputs:
         name = output.get("name") if isinstance(output, dict) else output
         if name not in OUTPUTS:
-            raise BadInput(f"unknown output {name!r}", near_names(str(name), [*OUTPUTS]))
+            raise BadInput(f"unknown output {name!r}", suggest_names(str(name), [*OUTPUTS]))
         parameters = _parameters(output)
         if parameters.get("classification"):
             raise BadInput(

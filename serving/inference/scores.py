@@ -10,16 +10,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.serving.inference.layout import Codes, column_order, in_model_layout
+from tondo.serving.inference.layout import Codes, column_order, to_model_layout
 from tondo.serving.inference.request import InferRequest
 from tondo.serving.inputs.degradation import NONE, Degradation
-from tondo.serving.inputs.fields import near_names
+from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.tensors import TEXT, Tensor, text_array
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.predictor import Predictor
 from tondo.training.package import narrowed
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, PROBABILITY, Answer
-from tondo.training.package.columns import ReadTexts, code_of
+from tondo.training.package.columns import ReadTexts, category_encoder
 
 INPUT = "features"
 
@@ -34,9 +34,9 @@ def matrix_of(
     """
     tensor = tensors.get(INPUT)
     if tensor is not None and len(tensors) == 1 and columns != (INPUT,):
-        return _checked(tensor, columns, codes)
+        return _matrix_from_tensor(tensor, columns, codes)
     hint = f"Send all {len(columns)} columns as one tensor {INPUT!r}, or one tensor for each."
-    return _joined(_chosen(tensors, columns, [INPUT, *columns], hint), codes)
+    return _stack_columns(_select_tensors(tensors, columns, [INPUT, *columns], hint), codes)
 
 
 def tokens_of(tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]) -> NDArray[np.float32]:
@@ -45,7 +45,7 @@ def tokens_of(tensors: Mapping[str, Tensor], texts: Mapping[str, ReadTexts]) -> 
     Raises BadInput if an input is missing or unknown, or has the wrong type or length.
     """
     names = tuple(texts)
-    inputs = _chosen(tensors, names, names, "Send one tensor for each text column.")
+    inputs = _select_tensors(tensors, names, names, "Send one tensor for each text column.")
     rows = len(inputs[0].values)
     for tensor in inputs:
         if tensor.datatype != TEXT:
@@ -60,7 +60,9 @@ def values_of(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArra
 
     Raises BadInput if an input is missing or unknown, or has the wrong type or length.
     """
-    inputs = _chosen(tensors, tuple(kinds), tuple(kinds), "Send one tensor for each column.")
+    inputs = _select_tensors(
+        tensors, tuple(kinds), tuple(kinds), "Send one tensor for each column."
+    )
     rows = len(inputs[0].values)
     matrix = np.empty((rows, len(inputs)), object)
     for index, (tensor, kind) in enumerate(zip(inputs, kinds.values(), strict=True)):
@@ -70,17 +72,17 @@ def values_of(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArra
                 matrix[row, index] = values.tolist()
             continue
         _check_shape(tensor, rows)
-        matrix[:, index] = _checked_type(tensor, kind == "text").reshape(rows)
+        matrix[:, index] = _typed_values(tensor, kind == "text").reshape(rows)
     return matrix
 
 
-def _chosen(
+def _select_tensors(
     tensors: Mapping[str, Tensor], names: tuple[str, ...], valid_names: Sequence[str], hint: str
 ) -> list[Tensor]:
     """The tensors with these names, in order. Raises BadInput if others are sent."""
     unknown = [name for name in tensors if name not in names]
     if unknown:
-        raise BadInput(f"unknown input {unknown[0]!r}", near_names(unknown[0], valid_names))
+        raise BadInput(f"unknown input {unknown[0]!r}", suggest_names(unknown[0], valid_names))
     missing = [name for name in names if name not in tensors]
     if missing:
         raise BadInput(f"input {missing[0]!r} is missing", hint)
@@ -103,7 +105,9 @@ def _check_lists(tensor: Tensor, rows: int) -> None:
         )
 
 
-def _checked(tensor: Tensor, columns: tuple[str, ...], codes: Codes) -> NDArray[np.float32]:
+def _matrix_from_tensor(
+    tensor: Tensor, columns: tuple[str, ...], codes: Codes
+) -> NDArray[np.float32]:
     values = tensor.values
     if values.ndim != 2 or values.shape[1] != len(columns) or not len(values):
         raise BadInput(
@@ -112,10 +116,10 @@ def _checked(tensor: Tensor, columns: tuple[str, ...], codes: Codes) -> NDArray[
         )
     if tensor.datatype == TEXT:
         raise BadInput(f"input {INPUT!r} has strings ({TEXT})", "Send one tensor for each column.")
-    return narrowed(in_model_layout(values, tensor.parameters, columns, codes))
+    return narrowed(to_model_layout(values, tensor.parameters, columns, codes))
 
 
-def _joined(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
+def _stack_columns(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
     rows = len(tensors[0].values)
     matrix = np.empty((rows, len(tensors)), np.float64)
     for i, tensor in enumerate(tensors):
@@ -124,7 +128,7 @@ def _joined(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
     return narrowed(matrix)
 
 
-def _checked_type(tensor: Tensor, is_text: bool) -> NDArray[Any]:
+def _typed_values(tensor: Tensor, is_text: bool) -> NDArray[Any]:
     """Returns a tensor's values. Raises BadInput if it has the wrong type."""
     if (tensor.datatype == TEXT) != is_text:
         numbers, texts = "numbers", f"strings ({TEXT})"
@@ -134,16 +138,16 @@ def _checked_type(tensor: Tensor, is_text: bool) -> NDArray[Any]:
 
 
 def _numbers(tensor: Tensor, codes: Mapping[str, int] | None) -> NDArray[Any]:
-    values = _checked_type(tensor, codes is not None)
+    values = _typed_values(tensor, codes is not None)
     if codes is None:
         return values
-    code = code_of(codes)
+    code = category_encoder(codes)
     encoded = (code(text) for text in values.ravel())
     return np.array([np.nan if each is None else each for each in encoded])
 
 
 @dataclass(frozen=True, slots=True)
-class Inferred:
+class InferResult:
     """The scores for an inference request. ``version`` is 0 for a fallback constant."""
 
     request: InferRequest
@@ -159,7 +163,9 @@ class Inferred:
         outputs = [Tensor(PREDICTION, "FP64", self.scores.astype("<f8", copy=False))]
         if self.answer.kind == "classes":
             outputs.append(
-                Tensor(PREDICTED_CLASS, TEXT, text_array(self.answer.likeliest(self.scores)))
+                Tensor(
+                    PREDICTED_CLASS, TEXT, text_array(self.answer.predicted_classes(self.scores))
+                )
             )
         if not names:
             return outputs
@@ -185,7 +191,7 @@ class Inferred:
 
 def infer(
     predictor: Predictor, name: str, version: str, read: Callable[[], InferRequest]
-) -> Inferred:
+) -> InferResult:
     """Scores the request that ``read`` returns, with any version unless one is named.
 
     If the model cannot answer, its fallback constant does, unless the request names a version. A
@@ -205,14 +211,16 @@ def infer(
             matrix = matrix_of(tensors, model.columns, model.codes)
         _check_conversions(tensors, model)
         scores = predictor.scores(name, model, matrix)
-        return Inferred(request, name, str(model.version.version), scores, answer=model.answer)
+        return InferResult(request, name, str(model.version.version), scores, answer=model.answer)
     except Exception as error:
         fallback = None if version else predictor.constant(name, error)
         if fallback is None:
             raise
         request = request or read()
         (constant,) = fallback.predictions
-        return Inferred(request, name, "0", np.full(request.rows, constant), fallback.degradation)
+        return InferResult(
+            request, name, "0", np.full(request.rows, constant), fallback.degradation
+        )
 
 
 def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> None:
@@ -228,11 +236,11 @@ def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> Non
 
 def ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
     """Returns a served model, optionally by version. Raises Unavailable or UnknownModel."""
-    refuse_unready(predictor.loaded.refused & {name})
+    check_models_ready(predictor.loaded.refused & {name})
     return predictor.model(name, version)
 
 
-def refuse_unready(refused: frozenset[str]) -> None:
+def check_models_ready(refused: frozenset[str]) -> None:
     """Raises Unavailable if there are models that cannot be served."""
     if refused:
         names = ", ".join(sorted(refused))

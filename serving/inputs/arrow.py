@@ -17,14 +17,14 @@ from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import from_arrow, to_arrow
 from tondo.serving.errors import TooLarge
 from tondo.serving.inputs.body import MAX_BODY, MAX_ROWS, Request, Row
-from tondo.serving.inputs.fields import Field, field, near_names, parse_time
+from tondo.serving.inputs.fields import Field, field, parse_time, suggest_names
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.inputs.tensors import TEXT, Tensor, text_array
 
 ARROW = b"application/vnd.apache.arrow.stream"
 
 
-def get_ready() -> None:
+def warm_up_arrow() -> None:
     """Triggers Arrow's lazy import of pandas, which takes up to a second."""
     pa.array([])
 
@@ -58,13 +58,13 @@ def request_of(shape: RequestShape, table: pa.Table) -> Request:
     names = [field.name for field in (*shape.keys, *shape.fields)]
     unknown = [name for name in table.column_names if name not in names]
     if unknown:
-        raise BadInput(f"unknown column {unknown[0]!r}", near_names(unknown[0], names))
+        raise BadInput(f"unknown column {unknown[0]!r}", suggest_names(unknown[0], names))
     _refuse_duplicates(table)
     entities, request = _records(shape.keys, table), _records(shape.fields, table)
     return Request(tuple(map(Row, entities, request)), _time(table))
 
 
-def request_to_any(table: pa.Table) -> Request:
+def untyped_request(table: pa.Table) -> Request:
     """Converts any table, for the fallback of a model that is not available."""
     types = zip(table.column_names, table.columns, strict=True)
     records = _records([field(name, from_arrow(column.type)) for name, column in types], table)
@@ -89,7 +89,9 @@ def tensors_of(table: pa.Table) -> dict[str, Tensor]:
     return tensors
 
 
-def written(columns: Mapping[str, pa.Array], metadata: Mapping[str, str | bytes]) -> bytes:
+def write_arrow_stream(
+    columns: Mapping[str, pa.Array], metadata: Mapping[str, str | bytes]
+) -> bytes:
     """Writes a stream with these columns, and ``metadata`` as metadata of the schema."""
     batch = pa.record_batch(dict(columns)).replace_schema_metadata(dict(metadata))
     sink = pa.BufferOutputStream()
@@ -126,9 +128,9 @@ def _values(field: Field, table: pa.Table) -> list[object]:
     dtype = from_arrow(column.type)
     if dtype != field.dtype and (dtype, field.dtype) != ("int", "float"):
         raise BadInput(f"column {field.name!r} is of type {dtype}", f"Send {field.dtype}.")
-    if _shares(column.type):
-        _limit_texts(field.name, column)
-    elif any(_shares(column.type.field(n).type) for n in range(column.type.num_fields)):
+    if _shares_buffers(column.type):
+        _check_string_size(field.name, column)
+    elif any(_shares_buffers(column.type.field(n).type) for n in range(column.type.num_fields)):
         raise BadInput(f"column {field.name!r} is of type {column.type}", "Send plain strings.")
     try:
         column = column.cast(to_arrow(field.dtype))
@@ -140,19 +142,19 @@ def _values(field: Field, table: pa.Table) -> list[object]:
     return values
 
 
-def _shares(arrow: pa.DataType) -> bool:
+def _shares_buffers(arrow: pa.DataType) -> bool:
     """Whether several values can share the same bytes of a body."""
     return bool(pa.types.is_dictionary(arrow) or pa.types.is_string_view(arrow))
 
 
 def _texts(name: str, column: pa.ChunkedArray) -> list[str | None]:
-    if _shares(column.type):
-        _limit_texts(name, column)
+    if _shares_buffers(column.type):
+        _check_string_size(name, column)
     texts: list[str | None] = column.to_pylist()
     return texts
 
 
-def _limit_texts(name: str, column: pa.ChunkedArray) -> None:
+def _check_string_size(name: str, column: pa.ChunkedArray) -> None:
     """Limits a column's total string size, since many rows can refer to one long string."""
     sizes = map(_size_of_views if pa.types.is_string_view(column.type) else _size, column.chunks)
     size = sum(sizes)

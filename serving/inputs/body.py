@@ -10,14 +10,14 @@ from typing import NamedTuple
 from tondo.features.errors import BadInput
 from tondo.features.reading import json_text
 from tondo.serving.errors import TooLarge
-from tondo.serving.inputs.fields import near_names, parse_time
+from tondo.serving.inputs.fields import parse_time, suggest_names
 
 MAX_BODY = 16 * 1024 * 1024
 MAX_ROWS = 10_000
-_TOP = ("entities", "request", "rows", "at")
+_TOP_LEVEL_KEYS = ("entities", "request", "rows", "at")
 _ROW = ("entities", "request")
 _EMPTY: Mapping[str, object] = {}
-_SHAPE = (
+_FORMAT_HINT = (
     'Send {"entities": {…}, "request": {…}} or {"rows": [{"entities": {…}, "request": {…}}, …]}.'
 )
 
@@ -36,7 +36,7 @@ class Request(NamedTuple):
     at: int | None
 
 
-def parse_json(body: bytes, shape: str = _SHAPE) -> object:
+def parse_json(body: bytes, shape: str = _FORMAT_HINT) -> object:
     """Parses a JSON body. Raises BadInput with the position of the error, and ``shape`` as hint."""
     try:
         return json_text.parse_json(body)
@@ -60,30 +60,30 @@ def read_request(body: object) -> Request:
     if type(body) is Request:
         return body
     if type(body) is not dict:
-        raise BadInput("the body is not a JSON object", _SHAPE)
+        raise BadInput("the body is not a JSON object", _FORMAT_HINT)
     at = parse_time(body["at"], '"at"') if "at" in body else None
     if "rows" in body:
         _refuse_unknown(body, ("rows", "at"))
         return Request(_rows(body["rows"]), at)
-    _refuse_unknown(body, _TOP)
+    _refuse_unknown(body, _TOP_LEVEL_KEYS)
     return Request((_row(body),), at)
 
 
 def _rows(rows: object) -> tuple[Row, ...]:
     if type(rows) is not list or not rows:
-        raise BadInput('"rows" is not a list with at least one row', _SHAPE)
+        raise BadInput('"rows" is not a list with at least one row', _FORMAT_HINT)
     if len(rows) > MAX_ROWS:
         raise TooLarge(f"the request has {len(rows)} rows", f"Send at most {MAX_ROWS} at a time.")
     if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW}:
         entities, request = zip(*map(itemgetter(*_ROW), rows), strict=True)
         if {*map(type, entities), *map(type, request)} == {dict}:
             return tuple(map(Row, entities, request))
-    return tuple(_whole_row(row) for row in rows)
+    return tuple(_parse_list_row(row) for row in rows)
 
 
-def _whole_row(row: object) -> Row:
+def _parse_list_row(row: object) -> Row:
     if type(row) is not dict:
-        raise BadInput("a row is not a JSON object", _SHAPE)
+        raise BadInput("a row is not a JSON object", _FORMAT_HINT)
     _refuse_unknown(row, _ROW)
     return _row(row)
 
@@ -95,11 +95,11 @@ def _row(row: dict[str, object]) -> Row:
 def _part(row: dict[str, object], name: str) -> Mapping[str, object]:
     part = row.get(name, _EMPTY)
     if not isinstance(part, dict):
-        raise BadInput(f'"{name}" is not a JSON object', _SHAPE)
+        raise BadInput(f'"{name}" is not a JSON object', _FORMAT_HINT)
     return part
 
 
 def _refuse_unknown(fields: dict[str, object], allowed: tuple[str, ...]) -> None:
     for name in fields:
         if name not in allowed:
-            raise BadInput(f"unknown field {name!r}", near_names(name, allowed))
+            raise BadInput(f"unknown field {name!r}", suggest_names(name, allowed))

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedMany
-from tondo.serving.inputs.plan import written_time
+from tondo.features.online.served import ServedBatch
+from tondo.serving.inputs.plan import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
 _LEVEL = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
@@ -36,7 +36,7 @@ class Degradation:
         """The degradation as it appears in a response."""
         data: PredictionDegradation = {"level": self.level, "features": self.features}
         if self.snapshot:
-            data["snapshot"] = written_time(self.snapshot)
+            data["snapshot"] = format_rfc3339(self.snapshot)
         if self.fallback:
             data |= {"fallback": self.fallback, "reason": self.reason}
         return data
@@ -47,7 +47,7 @@ NONE = Degradation()
 
 def degradation_of(outputs: Sequence[str], served: Sequence[Served]) -> Degradation:
     """Returns a response's degradation, using the worst row for each feature."""
-    if isinstance(served, ServedMany):
+    if isinstance(served, ServedBatch):
         return NONE
     degraded = [row for row in served if not row.is_plain and _is_degraded(row)]
     if not degraded:
@@ -66,7 +66,7 @@ def _oldest(served: Sequence[Served]) -> int:
     return min(ages, default=0)
 
 
-def is_blind(served: Sequence[Served]) -> bool:
+def has_no_features(served: Sequence[Served]) -> bool:
     """Whether no store answered for any row, and some values have no default."""
     return all(not row.positions and _lacks_a_value(row) for row in served)
 

@@ -63,16 +63,16 @@ def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -
         try:
             value = row[expected.name]
         except KeyError:
-            raise _missing(expected, row, what) from None
+            raise _missing_field_error(expected, row, what) from None
         if type(value) not in expected.kinds:
             if value == value:
                 raise _wrong_type(expected, value, what)
             value = None  # pandas uses NaN for missing values of any type
         if expected.convert is not None and value is not None:
-            value = _converted(expected, value, what)
+            value = _convert(expected, value, what)
         values[expected.name] = value
     if len(row) != len(values):
-        raise _unknown(fields, row, what)
+        raise _unknown_field_error(fields, row, what)
     return values
 
 
@@ -98,7 +98,7 @@ def _is_plain(field: Field, values: Sequence[object]) -> bool:
 
 def parse_time(text: object, what: str = "time") -> int:
     """Converts an RFC 3339 time to UTC µs. Raises BadInput if it has no offset."""
-    moment = _moment(text, what)
+    moment = _parse_datetime(text, what)
     if moment.tzinfo is None:
         raise BadInput(
             f"{what} {text!r} has no UTC offset",
@@ -112,13 +112,13 @@ def parse_time(text: object, what: str = "time") -> int:
     return (since.days * 86_400 + since.seconds) * _MICROSECOND + since.microseconds
 
 
-_MANY = 200
+_MAX_CANDIDATES = 200
 """The most names to search for suggestions. Each comparison blocks the loop for 60 µs."""
 
 
-def near_names(name: str, known: Sequence[str]) -> str:
+def suggest_names(name: str, known: Sequence[str]) -> str:
     """A hint with similar names, or with the first known ones if there are none."""
-    if len(known) > _MANY:
+    if len(known) > _MAX_CANDIDATES:
         return f"Check the name: {len(known):,} others are known."
     matches = get_close_matches(name, known, n=3, cutoff=0.5)
     if matches:
@@ -128,7 +128,7 @@ def near_names(name: str, known: Sequence[str]) -> str:
     return "Known names: " + ", ".join(sorted(known)[:12]) + "."
 
 
-def _moment(text: object, what: str) -> datetime:
+def _parse_datetime(text: object, what: str) -> datetime:
     try:
         return datetime.fromisoformat(text)  # type: ignore[arg-type]
     except (TypeError, ValueError):
@@ -182,17 +182,17 @@ _PLAIN = {"str": {str, type(None)}, "bool": {bool, type(None)}, "float": {float,
 """The JSON types of values that need no conversion."""
 
 
-def _converted(expected: Field, value: object, what: str) -> object:
+def _convert(expected: Field, value: object, what: str) -> object:
     assert expected.convert is not None
     try:
         return expected.convert(value)
     except (BadInput, OverflowError) as error:
         reason = error.what if isinstance(error, BadInput) else str(error)
-        hint = (error.hint if isinstance(error, BadInput) else "") or _expects(expected)
+        hint = (error.hint if isinstance(error, BadInput) else "") or _type_hint(expected)
         raise BadInput(f"{what} {expected.name!r}: {reason}", hint) from None
 
 
-def _expects(expected: Field) -> str:
+def _type_hint(expected: Field) -> str:
     example = _EXAMPLES.get(expected.dtype, "a JSON value")
     return f"Send {example}: {expected.name} is of type {expected.dtype}."
 
@@ -204,18 +204,18 @@ def _json_name(value: object) -> str:
 def _wrong_type(expected: Field, value: object, what: str) -> BadInput:
     if expected.dtype == "int" and isinstance(value, float) and abs(value) >= INT64:
         # The JSON parser turns such integers into floats.
-        return BadInput(f"{what} {expected.name!r} exceeds 64 bits", _expects(expected))
-    return BadInput(f"{what} {expected.name!r} is {_json_name(value)}", _expects(expected))
+        return BadInput(f"{what} {expected.name!r} exceeds 64 bits", _type_hint(expected))
+    return BadInput(f"{what} {expected.name!r} is {_json_name(value)}", _type_hint(expected))
 
 
-def _missing(expected: Field, row: Mapping[str, object], what: str) -> BadInput:
-    names = list(row) if len(row) <= _MANY else []
+def _missing_field_error(expected: Field, row: Mapping[str, object], what: str) -> BadInput:
+    names = list(row) if len(row) <= _MAX_CANDIDATES else []
     matches = get_close_matches(expected.name, names, n=1, cutoff=0.6)
     suggestion = f" The request has {matches[0]!r} instead." if matches else ""
-    return BadInput(f"{what} {expected.name!r} is missing", _expects(expected) + suggestion)
+    return BadInput(f"{what} {expected.name!r} is missing", _type_hint(expected) + suggestion)
 
 
-def _unknown(fields: Sequence[Field], row: Mapping[str, object], what: str) -> BadInput:
+def _unknown_field_error(fields: Sequence[Field], row: Mapping[str, object], what: str) -> BadInput:
     field_names = [expected.name for expected in fields]
     name = next(name for name in row if name not in field_names)
-    return BadInput(f"unknown {what} {name!r}", near_names(name, field_names))
+    return BadInput(f"unknown {what} {name!r}", suggest_names(name, field_names))

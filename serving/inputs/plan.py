@@ -15,7 +15,7 @@ from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.fields import EPOCH, Field, are_plain, field, read_fields
 from tondo.serving.results import ServedPosition, ServedProvenance
 
-_MANY = 32
+_MIN_COLUMNAR_ROWS = 32
 """Below this row count, checking row by row is faster than column by column."""
 
 
@@ -38,7 +38,7 @@ class RequestShape:
 
     def rows(self, request: Request) -> list[dict[str, object]]:
         """Checks the keys and request fields of every row, and merges them."""
-        if len(request.rows) >= _MANY:
+        if len(request.rows) >= _MIN_COLUMNAR_ROWS:
             entities, fields = zip(*request.rows, strict=True)
             if are_plain(self.keys, entities) and are_plain(self.fields, fields):
                 return [*map(or_, entities, fields)]
@@ -58,7 +58,7 @@ class RequestShape:
     def named(self, values: Sequence[object]) -> dict[str, object]:
         """The features by column name, with times in RFC 3339."""
         return {
-            name: _written(value) if i in self.times else value
+            name: _format_if_time(value) if i in self.times else value
             for i, (name, value) in enumerate(zip(self.outputs, values, strict=True))
         }
 
@@ -89,26 +89,28 @@ def request_shape(plan: ServicePlan) -> RequestShape:
     fields = {name: t for name, t in plan.request_columns.items() if name not in keys}
     return RequestShape(
         service=plan.name,
-        keys=_compiled(keys),
-        fields=_compiled(fields),
+        keys=_compile_fields(keys),
+        fields=_compile_fields(fields),
         outputs=tuple(output.column for output in plan.outputs),
         dtypes=tuple(output.dtype for output in plan.outputs),
         roles=tuple(output.view for output in plan.outputs),
         times=frozenset(i for i, output in enumerate(plan.outputs) if output.dtype == "time"),
         replay=plan.clock == "replay",
-        shared=_compiled({name: t for name, t in keys.items() if name in plan.request_columns}),
+        shared=_compile_fields(
+            {name: t for name, t in keys.items() if name in plan.request_columns}
+        ),
     )
 
 
-def _compiled(types: Mapping[str, str]) -> tuple[Field, ...]:
+def _compile_fields(types: Mapping[str, str]) -> tuple[Field, ...]:
     return tuple(field(name, dtype) for name, dtype in types.items())
 
 
-def _written(value: object) -> object:
-    return written_time(value) if isinstance(value, int) else value
+def _format_if_time(value: object) -> object:
+    return format_rfc3339(value) if isinstance(value, int) else value
 
 
-def written_time(moment: int) -> str:
+def format_rfc3339(moment: int) -> str:
     """Formats UTC µs as RFC 3339."""
     return (EPOCH + timedelta(microseconds=moment)).isoformat()
 
@@ -133,7 +135,7 @@ def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, ServedPr
             "value": values[name],
             "state": state,
             "substitute": substitute,
-            "at": written_time(q),
+            "at": format_rfc3339(q),
             "position": positions.get(role),
             "tier": tiers.get(role, _UNKNOWN)[0],
             "age_s": tiers.get(role, _UNKNOWN)[1],

@@ -9,7 +9,7 @@ from typing import Any
 from tondo.features.durations import MILLISECOND, SECOND
 
 TIERS = (1, 2, 3, 4)
-USUAL_TIER = 3
+DEFAULT_TIER = 3
 _BUDGETS = {1: SECOND, 2: 2 * SECOND, 3: 5 * SECOND, 4: 30 * SECOND}
 """The default deadlines. They are long enough for batches and for loading a model."""
 
@@ -26,7 +26,7 @@ class ServingPolicy:
 
     model: str
     family: str = ""
-    tier: int = USUAL_TIER
+    tier: int = DEFAULT_TIER
     deadline_us: int = 0
     fallback: str = ""
     constant: float | None = None
@@ -39,7 +39,7 @@ class ServingPolicy:
         return self.deadline_us or _BUDGETS[self.tier]
 
     @property
-    def is_usual(self) -> bool:
+    def is_default(self) -> bool:
         """Whether the policy has only default values."""
         return self == ServingPolicy(self.model, self.family)
 

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from tondo.features.errors import BadInput
 from tondo.serving.errors import TooLarge
 from tondo.serving.inputs.body import MAX_ROWS
-from tondo.serving.inputs.fields import near_names
+from tondo.serving.inputs.fields import suggest_names
 
 DATATYPES: Mapping[str, np.dtype[Any]] = {
     "BOOL": np.dtype("?"),
@@ -79,14 +79,14 @@ def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
     if not isinstance(datatype, str) or (datatype not in DATATYPES and datatype != TEXT):
         raise BadInput(
             f"input {name!r} has the unknown datatype {datatype!r}",
-            near_names(str(datatype), [*DATATYPES, TEXT]),
+            suggest_names(str(datatype), [*DATATYPES, TEXT]),
         )
     shape = _shape(name, tensor.get("shape"))
     parameters = tensor["parameters"] if isinstance(tensor.get("parameters"), dict) else {}
     size = parameters.get("binary_data_size")
     if datatype == TEXT:
-        texts = tensor.get("data") if size is None else _unpacked(name, shape[0], size, raw)
-        return Tensor(name, datatype, _from_texts(name, shape, texts))
+        texts = tensor.get("data") if size is None else _unpack_strings(name, shape[0], size, raw)
+        return Tensor(name, datatype, _from_strings(name, shape, texts))
     if size is not None:
         return Tensor(
             name, datatype, _from_bytes(name, DATATYPES[datatype], shape, size, raw), parameters
@@ -111,7 +111,7 @@ def raw_bytes(tensor: Tensor) -> bytes:
     return b"".join(part for text in encoded for part in (_LENGTH.pack(len(text)), text))
 
 
-def _unpacked(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
+def _unpack_strings(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
     if type(size) is not int or size < 0:
         raise BadInput(f"input {name!r} has the invalid binary_data_size {size!r}")
     content, at = raw.take(size, name), 0
@@ -128,7 +128,7 @@ def _unpacked(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
     return texts
 
 
-def _from_texts(name: str, shape: tuple[int, ...], data: object) -> NDArray[np.object_]:
+def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np.object_]:
     """Converts data with one string per row to an object array."""
     if math.prod(shape) != shape[0]:
         raise BadInput(

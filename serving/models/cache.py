@@ -22,14 +22,14 @@ from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import DeadlinePassed, TondoError
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.capacity.cpu_affinity import roam
+from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import Overloaded, Unavailable
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.monitoring.metrics import MetricsExporter
 
-_SHORTEST_PAUSE, _LONGEST_PAUSE = SECOND, 64 * SECOND
-_MOST_USES = 10_000
+_MIN_BACKOFF, _MAX_BACKOFF = SECOND, 64 * SECOND
+_MAX_USES = 10_000
 """Caps the use count, so that a formerly busy model can be evicted reasonably soon."""
 
 _RELEASES = 20
@@ -66,7 +66,7 @@ class _Entry:
 
     @property
     def value(self) -> float:
-        return self.floor + min(self.uses, _MOST_USES) * self.density
+        return self.floor + min(self.uses, _MAX_USES) * self.density
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,7 @@ class ModelCache:
         # _resident counts all bytes in memory, _cached only those of models that were not evicted.
         self._resident = self._cached = self._dropped_bytes = 0
         self._condition = threading.Condition(threading.RLock())
-        self._threads = ThreadPoolExecutor(threads, "tondo:load", initializer=roam)
+        self._threads = ThreadPoolExecutor(threads, "tondo:load", initializer=unpin_thread)
 
     def get(self, key: str) -> LoadedModel | None:
         """The model if it is in memory. This counts as a use."""
@@ -143,11 +143,11 @@ class ModelCache:
         with self._condition:
             entry = self._entries.get(desired.key)
             if entry is not None:
-                return _done(entry.model)
+                return _completed_future(entry.model)
             failure = self._failed.get(desired.key)
             # If the clock was set back, the remaining time can exceed the pause. Try again then.
             if failure and 0 < failure.until - self._clock.now() <= failure.pause:
-                return _failed(failure.error)
+                return _failed_future(failure.error)
             if desired.key not in self._loading:
                 self._loading[desired.key] = self._threads.submit(self._loaded, desired)
             return self._loading[desired.key]
@@ -203,16 +203,16 @@ class ModelCache:
                 model = self._load(desired)
                 cost = (self._timer() - started) / 1_000
             except BaseException as error:
-                self._note(desired, error)
+                self._record_failure(desired, error)
                 raise
             weakref.finalize(model, self._free, desired.bytes).atexit = False
-            self._keep(desired, model, cost)
+            self._insert(desired, model, cost)
             return model
         finally:
             with self._condition:
                 self._loading.pop(desired.key, None)
 
-    def _keep(self, desired: DesiredModel, model: LoadedModel, cost: float) -> None:
+    def _insert(self, desired: DesiredModel, model: LoadedModel, cost: float) -> None:
         with self._condition:
             self._loads += 1
             self._failed.pop(desired.key, None)
@@ -228,7 +228,7 @@ class ModelCache:
         with self._condition:
             pinned = sum(e.bytes for key in self._pinned if (e := self._entries.get(key)))
             # Nothing is evicted for a model that would not fit anyway.
-            if pinned + size > self._budget or not self._has_made_room(size):
+            if pinned + size > self._budget or not self._make_room(size):
                 self._refusals += 1
                 raise Overloaded(
                     f"no room for a model of {size:,} bytes: {self._resident:,} of "
@@ -238,7 +238,7 @@ class ModelCache:
             self._resident += size
             self._cached += size
 
-    def _has_made_room(self, size: int) -> bool:
+    def _make_room(self, size: int) -> bool:
         """Evicts models, and waits until those in use are free before it evicts more."""
 
         def has_room() -> bool:
@@ -258,7 +258,7 @@ class ModelCache:
     def _evict(self) -> bool:
         """Evicts the model with the lowest value. Returns False if there is none."""
         pinned: list[tuple[float, int, _Entry]] = []
-        victim = self._least(pinned)
+        victim = self._pop_victim(pinned)
         for item in pinned:
             heapq.heappush(self._queue, item)
         if victim is None:
@@ -267,7 +267,7 @@ class ModelCache:
         self._evictions += 1
         return True
 
-    def _least(self, pinned: list[tuple[float, int, _Entry]]) -> str | None:
+    def _pop_victim(self, pinned: list[tuple[float, int, _Entry]]) -> str | None:
         """Pops models from the queue up to the first that may be evicted, and returns its key."""
         while self._queue:
             value, number, entry = heapq.heappop(self._queue)
@@ -296,25 +296,25 @@ class ModelCache:
             self._resident -= size
             self._condition.notify_all()
 
-    def _note(self, desired: DesiredModel, error: BaseException) -> None:
+    def _record_failure(self, desired: DesiredModel, error: BaseException) -> None:
         """Records a failure. The pause before the next attempt doubles each time."""
         with self._condition:
             self._failures += 1
             self._cached -= desired.bytes
             self._free(desired.bytes)
             before = self._failed.get(desired.key)
-            pause = min(before.pause * 2, _LONGEST_PAUSE) if before else _SHORTEST_PAUSE
+            pause = min(before.pause * 2, _MAX_BACKOFF) if before else _MIN_BACKOFF
             until = self._clock.now() + pause
             self._failed[desired.key] = _Failure(copy.copy(error), pause, until)
 
 
-def _done(model: LoadedModel) -> Future[LoadedModel]:
+def _completed_future(model: LoadedModel) -> Future[LoadedModel]:
     future: Future[LoadedModel] = Future()
     future.set_result(model)
     return future
 
 
-def _failed(error: BaseException) -> Future[LoadedModel]:
+def _failed_future(error: BaseException) -> Future[LoadedModel]:
     future: Future[LoadedModel] = Future()
     # A copy, because a raised error keeps its traceback and all local variables in memory.
     future.set_exception(copy.copy(error))
@@ -344,7 +344,9 @@ class ModelMemoryMetrics:
         self._exporter.level("tondo_model_bytes", now.bytes)
 
 
-async def load_for(models: ModelCache, desired: DesiredModel) -> LoadedModel | Unavailable:
+async def load_within_deadline(
+    models: ModelCache, desired: DesiredModel
+) -> LoadedModel | Unavailable:
     """Loads a model, or returns the reason why it does not load. Raises DeadlinePassed."""
     left = current_deadline().left()
     try:

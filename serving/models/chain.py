@@ -10,7 +10,7 @@ from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.degradation import Degradation
-from tondo.serving.inputs.fields import Field, near_names
+from tondo.serving.inputs.fields import Field, suggest_names
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.results import AnsweringModel, PredictionDegradation
 
@@ -37,11 +37,13 @@ class Part:
 
     def is_asked(self, values: Mapping[str, Any]) -> bool:
         """Whether the part runs for a row with these request fields and earlier outputs."""
-        return _hold(self.when, values) and not (self.unless and _hold(self.unless, values))
+        return _all_match(self.when, values) and not (
+            self.unless and _all_match(self.unless, values)
+        )
 
 
-def _hold(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any]) -> bool:
-    return all(_fits(values.get(name), allowed) for name, allowed in conditions.items())
+def _all_match(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any]) -> bool:
+    return all(_matches(values.get(name), allowed) for name, allowed in conditions.items())
 
 
 def is_range(allowed: Sequence[Any]) -> bool:
@@ -63,7 +65,7 @@ def _with_flags(part: Mapping[str, Any]) -> Part:
     return Part(**{**part, **conditions})
 
 
-def _fits(value: Any, allowed: Sequence[Any]) -> bool:
+def _matches(value: Any, allowed: Sequence[Any]) -> bool:
     if is_range(allowed):
         return isinstance(value, int | float) and allowed[0] <= value <= allowed[1]
     return value in allowed
@@ -86,7 +88,7 @@ class Chain:
 
 
 @dataclass(slots=True)
-class Together:
+class ChainRun:
     """Collects the outputs of a chain's parts as they run for one request."""
 
     chain: Chain
@@ -192,4 +194,4 @@ class Together:
             for values, allowed in ((row.entities, keys), (row.request, fields | conditions)):
                 for name in values:
                     if name not in allowed:
-                        raise BadInput(f"unknown field {name!r}", near_names(name, [*allowed]))
+                        raise BadInput(f"unknown field {name!r}", suggest_names(name, [*allowed]))

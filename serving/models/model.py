@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedMany
+from tondo.features.online.served import ServedBatch
 from tondo.features.system.deadline import current_deadline
 from tondo.features.values.dtypes import DType
 from tondo.serving.arms.split import CURRENT
@@ -25,14 +25,14 @@ from tondo.training.package.conversions import Conversion
 from tondo.training.package.many_rows import PrepareMany
 from tondo.training.package.own_code.process import CodeFailed
 
-_FEW = 32
+_SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
 Prepare = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
 Check = Callable[[], float]
 """Scores a row that the model is known to accept; returns the seconds that the model took."""
 
 
-class Reader(Protocol):
+class FeatureRowReader(Protocol):
     """Reads the features of many rows at once."""
 
     def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
@@ -75,7 +75,7 @@ def _on_other_arm(version: Version, arm: str) -> Version:
     return replace(version, arm=arm)
 
 
-class Scored(NamedTuple):
+class ScoreResult(NamedTuple):
     """A request's predictions, with the features that they were computed from.
 
     ``predictions`` are the results of ``Answer.plain``, ``classes`` those of ``Answer.likeliest``.
@@ -87,7 +87,7 @@ class Scored(NamedTuple):
     classes: Sequence[str | None] = ()
 
 
-def _unwatched(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
+def _no_op_watch(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
     """A no-op callback for models that are not monitored."""
 
 
@@ -105,14 +105,14 @@ class LoadedModel:
     version: Version
     digest: str
     plan: RequestShape
-    reader: Reader
+    reader: FeatureRowReader
     prepare: Prepare
     runtime: Runtime
     columns: tuple[str, ...] = ()
     answer: Answer = PROBABILITY
     codes: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     texts: Mapping[str, ReadTexts] = field(default_factory=dict)
-    watch: Watch = _unwatched
+    watch: Watch = _no_op_watch
     prepare_many: PrepareMany | None = None
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
@@ -130,12 +130,12 @@ class LoadedModel:
         self.watch(matrix, scores)
         return scores
 
-    def score(self, rows: Sequence[dict[str, object]], q: int) -> Scored:
+    def score(self, rows: Sequence[dict[str, object]], q: int) -> ScoreResult:
         """Scores the rows with their features as of ``q`` (UTC µs). Raises DeadlinePassed."""
         served = self.reader.read(rows, [q] * len(rows))
-        if len(rows) > _FEW:
+        if len(rows) > _SMALL_REQUEST_ROWS:
             current_deadline().check()
-        if isinstance(served, ServedMany) and self.prepare_many is not None:
+        if isinstance(served, ServedBatch) and self.prepare_many is not None:
             matrix = self.prepare_many(served)
         else:
             matrix = self.prepare([row.values for row in served])
@@ -144,6 +144,8 @@ class LoadedModel:
             degradation_of(self.plan.outputs, served),
         )
         if scores.ndim == 1:
-            return Scored(scores.tolist(), served, degradation)
+            return ScoreResult(scores.tolist(), served, degradation)
         answer = self.answer
-        return Scored(answer.plain(scores), served, degradation, answer.likeliest(scores))
+        return ScoreResult(
+            answer.plain(scores), served, degradation, answer.predicted_classes(scores)
+        )

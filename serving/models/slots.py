@@ -107,9 +107,9 @@ class ModelSlots:
         """Serves a desired state. A state older than the current one changes nothing."""
         with self._applying:
             if desired.generation >= self._desired.generation:
-                slots = self._next([sized(model) for model in desired.models])
-                self._predictor.swap(self._loaded(slots, desired), by_model(desired.policies))
-                self._keep(slots)
+                slots = self._next_slots([with_size(model) for model in desired.models])
+                self._predictor.swap(self._build_state(slots, desired), by_model(desired.policies))
+                self._prune_cache(slots)
                 self._slots, self._desired = slots, desired
             return self._statuses()
 
@@ -133,7 +133,7 @@ class ModelSlots:
             has_loaded = False
             for model in (model for model in self._desired.models if model.name in failed):
                 try:
-                    self._cache.load(sized(model)).result()
+                    self._cache.load(with_size(model)).result()
                     has_loaded = True
                 except Exception as error:
                     _log.debug("model not reloaded: %s", error, extra={"model": model.name})
@@ -147,13 +147,13 @@ class ModelSlots:
         """Stops loading models."""
         self._cache.close()
 
-    def _next(self, models: Sequence[DesiredModel]) -> dict[str, _Slot]:
-        self._keep(self._slots, models)
+    def _next_slots(self, models: Sequence[DesiredModel]) -> dict[str, _Slot]:
+        self._prune_cache(self._slots, models)
         by_tier = sorted(models, key=lambda model: model.tier)
-        slots = {m.name: self._advanced(self._slots.get(m.name, _Slot()), m) for m in by_tier}
+        slots = {m.name: self._advance_slot(self._slots.get(m.name, _Slot()), m) for m in by_tier}
         return {model.name: slots[model.name] for model in models}
 
-    def _advanced(self, slot: _Slot, desired: DesiredModel) -> _Slot:
+    def _advance_slot(self, slot: _Slot, desired: DesiredModel) -> _Slot:
         if not self._place.has(desired.name, desired.tier):
             return _Slot(desired)
         before = slot.current
@@ -172,7 +172,9 @@ class ModelSlots:
             return replace(slot, reason=reason_of(error), transient=is_transient(error))
         return _Slot(desired, slot.previous if is_same else before)
 
-    def _keep(self, slots: Mapping[str, _Slot], incoming: Sequence[DesiredModel] = ()) -> None:
+    def _prune_cache(
+        self, slots: Mapping[str, _Slot], incoming: Sequence[DesiredModel] = ()
+    ) -> None:
         """Evicts unneeded models, and pins those that must always be in memory.
 
         These are the models of tier 1, and all versions between which requests are divided.
@@ -186,7 +188,7 @@ class ModelSlots:
         pinned = {m.key for m in local if m.tier == PINNED_TIER or model_of(m.name) in split_models}
         self._cache.keep({model.key for model in (*current, *previous, *incoming)}, pinned)
 
-    def _loaded(self, slots: Mapping[str, _Slot], desired: DesiredState) -> Loaded:
+    def _build_state(self, slots: Mapping[str, _Slot], desired: DesiredState) -> Loaded:
         models = {name: slot.current for name, slot in slots.items() if slot.current is not None}
         in_memory = (self._cache.peek(model.key) for model in models.values())
         services = {
@@ -232,7 +234,7 @@ class ModelSlots:
         )
 
 
-def sized(model: DesiredModel) -> DesiredModel:
+def with_size(model: DesiredModel) -> DesiredModel:
     """The model with its bytes, estimated from the size of its package if not measured."""
     if model.bytes:
         return model

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
-from tondo.features.system.breaker import in_a_thread
+from tondo.features.system.breaker import run_in_thread
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import model_of
@@ -26,7 +26,7 @@ from tondo.serving.models.model import Check
 _LAST_5, _LAST_32 = (1 << 5) - 1, (1 << 32) - 1
 _HALF = 16
 _CHECKS_TO_RESUME = 3
-_USUAL = ServingPolicy("")
+_DEFAULT_POLICY = ServingPolicy("")
 _log = logging.getLogger("tondo.serving")
 T = TypeVar("T")
 
@@ -41,9 +41,9 @@ class WatchedModels:
     def __init__(self, clock: Clock, policies: Policies) -> None:
         self._clock = clock
         self._policies = policies
-        self._records: dict[str, _Record] = {}
+        self._records: dict[str, _ModelHealth] = {}
 
-    def under(self, policies: Policies, is_same: Callable[[str], bool]) -> WatchedModels:
+    def with_policies(self, policies: Policies, is_same: Callable[[str], bool]) -> WatchedModels:
         """Returns a copy with new policies that retains the history of unchanged models."""
         models = WatchedModels(self._clock, policies)
         models._records = {n: record for n, record in [*self._records.items()] if is_same(n)}
@@ -66,10 +66,10 @@ class WatchedModels:
         if name not in self._records and latency_us >= self._late_us(name):
             self._record(name).note(is_bad=True)
 
-    def _call_watched(self, record: _Record, check: Check | None, work: Callable[[], T]) -> T:
+    def _call_watched(self, record: _ModelHealth, check: Check | None, work: Callable[[], T]) -> T:
         name = record.name
         if record.is_suspended:
-            record.start_check(check or partial(_seconds_of, work), self._budget_us(name))
+            record.start_check(check or partial(_time_call, work), self._budget_us(name))
             raise Unavailable(
                 f"model {name!r} is suspended: {record.reason}",
                 "The model is rechecked every second. To see the error, run: tondo logs",
@@ -90,17 +90,19 @@ class WatchedModels:
                 self._records.pop(name, None)
 
     def _budget_us(self, name: str) -> int:
-        return (self._policies.get(name) or self._policies.get(model_of(name), _USUAL)).budget_us
+        return (
+            self._policies.get(name) or self._policies.get(model_of(name), _DEFAULT_POLICY)
+        ).budget_us
 
     def _late_us(self, name: str) -> int:
         """The time after which an answer is late: the longer deadline of model and request."""
         return max(self._budget_us(name), current_deadline().left())
 
-    def _record(self, name: str) -> _Record:
-        return self._records.setdefault(name, _Record(name, self._clock))
+    def _record(self, name: str) -> _ModelHealth:
+        return self._records.setdefault(name, _ModelHealth(name, self._clock))
 
 
-class _Record:
+class _ModelHealth:
     """A model's recent call outcomes and health check results."""
 
     def __init__(self, name: str, clock: Clock) -> None:
@@ -136,7 +138,7 @@ class _Record:
             if self._is_checking or (self.is_suspended and 0 <= now - self._checked_at < SECOND):
                 return
             self._is_checking, self._checked_at = True, now
-        in_a_thread(partial(self._check, check, budget_us))
+        run_in_thread(partial(self._check, check, budget_us))
 
     def _check(self, check: Check, budget_us: int) -> None:
         try:
@@ -170,7 +172,7 @@ def _is_suspicious(error: Exception, check: Check | None) -> bool:
     return not isinstance(error, TondoError)
 
 
-def _seconds_of(work: Callable[[], object]) -> float:
+def _time_call(work: Callable[[], object]) -> float:
     started = perf_counter()
     work()
     return perf_counter() - started

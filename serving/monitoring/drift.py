@@ -23,7 +23,7 @@ from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput
 
-_MOST_OUTLIERS = 0.01
+_MAX_OUTLIER_FRACTION = 0.01
 """The largest share of the training values that a baseline leaves outside its limits."""
 _DECILES = np.arange(0.1, 1.0, 0.1)
 
@@ -101,7 +101,7 @@ def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, 
 
     No edge equals the largest value, so that no bin of the reference is empty.
     """
-    present = _present(np.asarray(values, dtype=np.float64))
+    present = _drop_nan(np.asarray(values, dtype=np.float64))
     if present.size == 0:
         return ()
     edges = np.unique(np.quantile(present, _DECILES, method="inverted_cdf"))
@@ -113,13 +113,13 @@ def histogram_of(
 ) -> Histogram:
     """Counts the values between given edges. ``None`` and NaN count as missing."""
     array = np.asarray(values, dtype=np.float64)
-    present = _present(array)
+    present = _drop_nan(array)
     bins = np.searchsorted(np.asarray(edges), present, side="left")
     counts = np.bincount(bins, minlength=len(edges) + 1)
     return Histogram(edges, tuple(counts.tolist()), int(array.size - present.size))
 
 
-def _present(values: NDArray[np.float64]) -> NDArray[np.float64]:
+def _drop_nan(values: NDArray[np.float64]) -> NDArray[np.float64]:
     return values[~np.isnan(values)]
 
 
@@ -250,7 +250,7 @@ def check_segments(
     """
     policy = policy or DriftPolicy()
     pairs = [(segment, name) for segment, histograms in baselines.items() for name in histograms]
-    ready = [(s, n) for s, n in pairs if _enough(windows.get(s, {}).get(n), policy)]
+    ready = [(s, n) for s, n in pairs if _has_enough_rows(windows.get(s, {}).get(n), policy)]
     # The checks of all features and segments share alpha, so it holds for the report (Bonferroni).
     references = [baselines[segment][name] for segment, name in ready]
     checks = sum(
@@ -310,7 +310,7 @@ def chi_square_survival(x: float, degrees: int) -> float:
     return total
 
 
-def _enough(window: Histogram | None, policy: DriftPolicy) -> bool:
+def _has_enough_rows(window: Histogram | None, policy: DriftPolicy) -> bool:
     return window is not None and window.total >= policy.min_rows
 
 
@@ -320,15 +320,15 @@ def _compare(
     commonest = window.commonest if reference.has_texts else None
     missing_floor = _missing_floor(reference, window, alpha, policy)
     # Rare codes raise the expected share of new values, but not of those past the range.
-    outliers = min(reference.outside, math.ceil(_MOST_OUTLIERS * reference.present))
+    outliers = min(reference.outside, math.ceil(_MAX_OUTLIER_FRACTION * reference.present))
     range_only = replace(reference, codes=(), outside=outliers)
     return FeatureDrift(
         feature=key[0],
         segment=key[1],
         psi=psi(reference, window),
         psi_threshold=max(psi_threshold(reference, window, alpha), policy.psi_floor),
-        missing=_share(window),
-        missing_reference=_share(reference),
+        missing=_missing_rate(window),
+        missing_reference=_missing_rate(reference),
         missing_threshold=max(_missing_threshold(reference, window, alpha), missing_floor),
         rows=window.total,
         outside=None if reference.limits is None else window.outside / max(1, window.present),
@@ -353,10 +353,10 @@ def _commonest_threshold(
     expected = min(1.0, (rows + 3) / reference.present)
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
     # At most 1 / expected texts can be that frequent, and they share alpha.
-    return max(_by_chance(expected, error, alpha * expected), rows / reference.present + floor)
+    return max(_upper_bound(expected, error, alpha * expected), rows / reference.present + floor)
 
 
-def _by_chance(share: float, error: float, alpha: float) -> float:
+def _upper_bound(share: float, error: float, alpha: float) -> float:
     """The upper bound of a share whose arcsine transform has this standard error."""
     angle = math.asin(math.sqrt(share)) - NormalDist().inv_cdf(alpha) * error
     return math.sin(min(angle, math.pi / 2)) ** 2
@@ -377,7 +377,7 @@ def _outside_threshold(
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
     if reference.has_texts or reference.codes:  # its estimate counts rare values in pairs
         error *= math.sqrt(2)
-    return max(_by_chance(expected, error, alpha), reference.outside / reference.present + floor)
+    return max(_upper_bound(expected, error, alpha), reference.outside / reference.present + floor)
 
 
 def _missing_floor(
@@ -392,8 +392,8 @@ def _missing_floor(
         return min(policy.missing_floor, policy.outside_floor)
     error = math.sqrt(1 / reference.total + 1 / window.total) / 2
     expected = min(1.0, (reference.missing + 3) / reference.total)
-    chance = _by_chance(expected, error, alpha) - _share(reference)
-    return min(policy.missing_floor, max(policy.outside_floor, _share(reference), chance))
+    chance = _upper_bound(expected, error, alpha) - _missing_rate(reference)
+    return min(policy.missing_floor, max(policy.outside_floor, _missing_rate(reference), chance))
 
 
 def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:
@@ -402,7 +402,7 @@ def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) ->
     return NormalDist().inv_cdf(1 - alpha / 2) * error
 
 
-def _share(histogram: Histogram) -> float:
+def _missing_rate(histogram: Histogram) -> float:
     return histogram.missing / histogram.total if histogram.total else 0.0
 
 

@@ -30,17 +30,17 @@ Watch = Callable[[Matrix, NDArray[np.float64]], None]
 """Takes the matrix and the scores of a request."""
 SCORE = "score"
 """The name of the model's own score among the columns of a monitor."""
-_SMALL = 32
+_MAX_BUFFERED_ROWS = 32
 """Requests with more rows than this are counted inline."""
-_ENOUGH = 16 * 1024 * 1024
+_FLUSH_BYTES = 16 * 1024 * 1024
 """The total buffer size that triggers a count, even if each model has few requests."""
-_BESIDES = 400
+_OVERHEAD_BYTES = 400
 """The memory overhead of a buffered request, in bytes."""
-_AT_ONCE = 1_024
+_BATCH_SIZE = 1_024
 """The requests or rows counted per batch. Larger batches would hold the GIL too long."""
-_EXACT = 2**24
+_MAX_EXACT_INT = 2**24
 """Above this value, float32 can round a new code to a known one."""
-_FINE = 128
+_MIN_EDGE_STEPS = 128
 """The minimum distance between usable bin edges, in float32 steps."""
 
 
@@ -49,10 +49,10 @@ class WatchedColumns:
     """A model's monitored columns: its scores, and the inputs with a training histogram.
 
     ``edges`` has the inner edges of the bins of each, in the order of the rows of the counts.
-    Its limits, if it has any, are a first and a last edge; ``counted_histogram`` reads such counts.
-    ``places`` are the columns of the inputs in the model's matrix, and ``parts`` the names of the
-    scores. ``texts`` are the rows in which unknown texts count as beyond the last edge. A row with
-    ``codes`` has one more bin after an infinite edge, for other numbers within its limits.
+    Its limits, if it has any, are a first and a last edge; ``histogram_from_counts`` reads such
+    counts. ``places`` are the columns of the inputs in the model's matrix, and ``parts`` the names
+    of the scores. ``texts`` are the rows in which unknown texts count as beyond the last edge. A
+    row with ``codes`` has one more bin after an infinite edge, for other numbers within its limits.
     """
 
     edges: Mapping[str, Matrix]
@@ -111,8 +111,8 @@ def watched_columns(
     """Returns a model's monitored columns. Derived inputs have no histogram."""
     outputs = [name for column in columns for name in _outputs(column)]
     indexes = {name: index for index, name in enumerate(outputs) if name in baseline.features}
-    inputs = _narrowed({name: baseline.features[name] for name in indexes})
-    scores = _narrowed(baseline.scores)
+    inputs = _float32_edges({name: baseline.features[name] for name in indexes})
+    scores = _float32_edges(baseline.scores)
     codes = (baseline.features[name].codes for name in inputs)
     return WatchedColumns(
         {**inputs, **{score_name(part): edges for part, edges in scores.items()}},
@@ -124,7 +124,7 @@ def watched_columns(
     )
 
 
-def counted_histogram(reference: Histogram, counted: Sequence[int]) -> Histogram:
+def histogram_from_counts(reference: Histogram, counted: Sequence[int]) -> Histogram:
     """A row of counts as a histogram with the bins of the training data."""
     bins, missing = len(reference.counts), counted[-1]
     if reference.limits is None:
@@ -143,7 +143,7 @@ def counted_histogram(reference: Histogram, counted: Sequence[int]) -> Histogram
     )
 
 
-def histogram_in(bins: Bins) -> Histogram:
+def reference_histogram(bins: Bins) -> Histogram:
     """A package's bins as a reference histogram."""
     histogram = Histogram(
         bins.edges, bins.counts, bins.missing, bins.limits, bins.outside, codes=bins.codes
@@ -163,11 +163,11 @@ def _outputs(column: MatrixColumn) -> list[str]:
     return [f"{name}[{item}]" for item in range(column.length)]
 
 
-def _narrowed(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
+def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
     """The edges as float32, like the values in a matrix, except where these would be too coarse."""
     narrowed = {}
     for name, bins in histograms.items():
-        if any(abs(code) >= _EXACT for code in bins.codes):
+        if any(abs(code) >= _MAX_EXACT_INT for code in bins.codes):
             continue
         wide = np.array(bins.edges, np.float64)
         with np.errstate(over="ignore"):
@@ -175,7 +175,7 @@ def _narrowed(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
             limits = np.array(bins.limits or (), np.float64).astype(np.float32)
             # Rounded up, the lower limit could exclude the smallest value.
             limits[:1] = np.nextafter(limits[:1], np.float32(-np.inf))
-        if np.isfinite(narrow).all() and _is_fine(wide, narrow) and _shows_range(limits):
+        if np.isfinite(narrow).all() and _resolves_bins(wide, narrow) and _shows_range(limits):
             for_codes = np.array([np.inf] if bins.codes else [], np.float32)
             narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:], for_codes])
     return narrowed
@@ -186,19 +186,21 @@ def _shows_range(limits: Matrix) -> bool:
     if not limits.size or not np.isfinite(limits).all():
         return True
     low, high = limits.tolist()
-    return bool(np.abs(limits).max() * np.finfo(np.float32).eps <= max(1, (high - low) / _FINE))
+    return bool(
+        np.abs(limits).max() * np.finfo(np.float32).eps <= max(1, (high - low) / _MIN_EDGE_STEPS)
+    )
 
 
-def _is_fine(wide: NDArray[np.float64], narrow: Matrix) -> bool:
+def _resolves_bins(wide: NDArray[np.float64], narrow: Matrix) -> bool:
     """Whether float32 tells the values of different bins apart."""
     steps = np.spacing(np.abs(narrow))
     if len(wide) == 1:  # the bins may be two whole numbers
         return bool(steps[0] <= 1)
-    return bool((np.diff(wide) >= _FINE * steps[1:]).all())
+    return bool((np.diff(wide) >= _MIN_EDGE_STEPS * steps[1:]).all())
 
 
 @dataclass(slots=True, eq=False)
-class _Waiting:
+class _PendingRequests:
     """A model's buffered inputs and scores that have not been counted yet."""
 
     digest: str
@@ -210,25 +212,25 @@ class InputCounts:
     """The counts of all models in a replica since they were last taken, by package digest."""
 
     def __init__(self) -> None:
-        self._waiting: set[_Waiting] = set()
+        self._waiting: set[_PendingRequests] = set()
         self._bytes = 0
         self._counting, self._adding = threading.Lock(), threading.Lock()
         self._counts: dict[str, NamedCounts] = {}
 
     def of(self, digest: str, columns: WatchedColumns) -> Watch:
         """Returns a callback that records a model's inputs and scores."""
-        waiting = _Waiting(digest, columns)
+        waiting = _PendingRequests(digest, columns)
         requests = waiting.requests
 
         def watch(matrix: Matrix, scores: NDArray[np.float64]) -> None:
-            if len(matrix) > _SMALL:
+            if len(matrix) > _MAX_BUFFERED_ROWS:
                 self._add(digest, columns, matrix, scores)
                 return
             requests.append((matrix, scores))
             # Added after the request, so that a count in another thread cannot miss it.
             self._waiting.add(waiting)
             # Threads may lose an addition, which only delays the count.
-            self._bytes += matrix.nbytes + scores.nbytes + _BESIDES
+            self._bytes += matrix.nbytes + scores.nbytes + _OVERHEAD_BYTES
 
         return watch
 
@@ -236,9 +238,9 @@ class InputCounts:
         """Counts the buffered requests once enough have accumulated."""
         with self._counting:
             for waiting in [*self._waiting]:
-                while len(waiting.requests) >= _AT_ONCE:
+                while len(waiting.requests) >= _BATCH_SIZE:
                     self._count(waiting)
-            if self._bytes >= _ENOUGH:
+            if self._bytes >= _FLUSH_BYTES:
                 self._count_all()
 
     def take(self) -> dict[str, NamedCounts]:
@@ -256,18 +258,18 @@ class InputCounts:
             while waiting.requests:
                 self._count(waiting)
 
-    def _count(self, waiting: _Waiting) -> None:
-        count = min(len(waiting.requests), _AT_ONCE)
+    def _count(self, waiting: _PendingRequests) -> None:
+        count = min(len(waiting.requests), _BATCH_SIZE)
         matrices, answers = zip(*(waiting.requests.popleft() for _ in range(count)), strict=True)
         matrix, scores = np.concatenate(matrices), np.concatenate(answers)
-        self._bytes -= matrix.nbytes + scores.nbytes + count * _BESIDES
+        self._bytes -= matrix.nbytes + scores.nbytes + count * _OVERHEAD_BYTES
         self._add(waiting.digest, waiting.columns, matrix, scores)
 
     def _add(
         self, digest: str, columns: WatchedColumns, matrix: Matrix, scores: NDArray[np.float64]
     ) -> None:
-        for start in range(0, len(matrix), _AT_ONCE):
-            part = slice(start, start + _AT_ONCE)
+        for start in range(0, len(matrix), _BATCH_SIZE):
+            part = slice(start, start + _BATCH_SIZE)
             new = columns.counts(matrix[part], scores[part])
             with self._adding:
                 names, before = self._counts.get(digest, (tuple(columns.edges), 0))

@@ -14,12 +14,12 @@ LATENCY_BUCKETS_MS = (
     *(0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 0.75),
     *(1.0, 1.5, 2.0, 3.0, 5.0, 7.5, 10.0, 20.0, 50.0, 100.0, 500.0, 1000.0),
 )
-Answers = Mapping[tuple[str, int], Sequence[float]]
+ResponseLatencies = Mapping[tuple[str, int], Sequence[float]]
 """Response latencies (ms) by operation and status."""
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
 T = TypeVar("T")
 _CAPACITY = 200_000
-_AT_ONCE, _PAUSE_S = 64, 0.001
+_BATCH_SIZE, _PAUSE_S = 64, 0.001
 """Ray takes 3 µs per value, so export in batches with pauses to avoid stalling requests."""
 _log = logging.getLogger("tondo.serving")
 
@@ -52,7 +52,7 @@ class BatchedMetrics:
         self,
         exporter: MetricsExporter,
         *also: Callable[[], None],
-        show: Callable[[Answers], None] = lambda answers: None,
+        show: Callable[[ResponseLatencies], None] = lambda answers: None,
     ) -> None:
         self._exporter = exporter
         self._also = also
@@ -116,13 +116,13 @@ class BatchedMetrics:
         for (route, status), samples in latencies.items():
             labels = {"route": route, "status": str(status)}
             self._exporter.count("tondo_requests_total", len(samples), labels)
-            for start in range(0, len(samples), _AT_ONCE):
-                batch = samples[start : start + _AT_ONCE]
+            for start in range(0, len(samples), _BATCH_SIZE):
+                batch = samples[start : start + _BATCH_SIZE]
                 self._exporter.observe("tondo_request_latency_ms", batch, {"route": route})
                 time.sleep(_PAUSE_S)
 
 
-def increases(
+def delta_exporter(
     name: str, label: str, counts: Mapping[str, int], exporter: MetricsExporter
 ) -> Callable[[], None]:
     """Returns a callback that exports each counter's increase since its last call."""

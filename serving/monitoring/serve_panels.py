@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tondo.serving.monitoring.metrics import Answers, MetricsExporter
+from tondo.serving.monitoring.metrics import MetricsExporter, ResponseLatencies
 from tondo.serving.web.routes import ROUTES
 
-_MOST = 100
+_MAX_SAMPLES = 100
 """The latency samples exported per route, status and flush. Ray records them one by one."""
 _GRPC, _HANDLE = "grpc_", "handle_"
 _ROUTES = {route.operation: (route.method, route.path) for route in reversed(ROUTES)}
@@ -23,7 +23,7 @@ class ServePanels:
     def __init__(self, exporter: MetricsExporter) -> None:
         self._exporter = exporter
 
-    def answered(self, answers: Answers) -> None:
+    def answered(self, answers: ResponseLatencies) -> None:
         """Exports counts and latencies for a batch of responses."""
         for (operation, status), latencies in answers.items():
             if not operation.startswith(_HANDLE):  # Serve has counted the call
@@ -53,7 +53,7 @@ class ServePanels:
             count("serve_deployment_error_counter", amount, error)
         else:
             count("serve_deployment_request_counter", amount, {"route": route})
-        samples = latencies[:: -(-amount // _MOST)]
+        samples = latencies[:: -(-amount // _MAX_SAMPLES)]
         labels = {**request, "status_code": code}
         observe(f"serve_{protocol}_request_latency_ms", samples, labels)
         observe("serve_deployment_processing_latency_ms", samples, {"route": route})

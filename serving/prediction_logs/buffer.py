@@ -19,18 +19,18 @@ import orjson
 
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.models.model import Version
-from tondo.serving.prediction_logs.records import Entry, batch, origin_of, packed
+from tondo.serving.prediction_logs.records import PredictionEntry, batch, origin_of, pack_entry
 from tondo.serving.prediction_logs.spool import SpoolSink
 
 _log = logging.getLogger("tondo.serving")
-_HASHES = 1 << 32
+_HASH_RANGE = 1 << 32
 _BATCH = 8_192
 LOG_PREFIX = "lake.predictions_"
 _VARIANT = re.compile(r"_v[0-9a-f]{8}$")
 
 
 @dataclass(slots=True)
-class _Record:
+class _PackedEntry:
     """A packed entry, with the version and plan that it shares with others.
 
     It does not refer to the model, which may have to leave the memory before the record is written.
@@ -54,7 +54,7 @@ class LogCounts:
 class NoLog:
     """Records nothing, for a replica without a prediction log."""
 
-    def record(self, entry: Entry) -> None:
+    def record(self, entry: PredictionEntry) -> None:
         """Ignores the entry."""
 
 
@@ -68,9 +68,9 @@ class BufferedLog:
 
     def __init__(self, sink: SpoolSink, *, rate: float = 1.0, capacity: int = 200_000) -> None:
         self._sink = sink
-        self._bound = int(rate * _HASHES)
+        self._bound = int(rate * _HASH_RANGE)
         self._capacity = capacity
-        self._records: deque[_Record] = deque()
+        self._records: deque[_PackedEntry] = deque()
         self._writing = threading.Lock()
         self._stop = threading.Event()
         # These counts change in the threads that answer, the others only in the one that writes.
@@ -81,13 +81,13 @@ class BufferedLog:
         self._thread: threading.Thread | None = None
         self.writes_through = False
 
-    def record(self, entry: Entry) -> None:
+    def record(self, entry: PredictionEntry) -> None:
         """Adds an answer to the next batch, or counts it as dropped if the buffer is full."""
-        if self._bound < _HASHES and not _sampled(entry, self._bound):
+        if self._bound < _HASH_RANGE and not _is_sampled(entry, self._bound):
             return
         rows = len(entry.rows)
         try:
-            record = _Record(entry.version, entry.plan, rows, packed(entry))
+            record = _PackedEntry(entry.version, entry.plan, rows, pack_entry(entry))
         except Exception as error:
             self._refuse(rows, error)
             return
@@ -147,13 +147,13 @@ class BufferedLog:
         while not self._stop.wait(interval_s):
             self.flush()
 
-    def _batches(self) -> Iterator[list[_Record]]:
+    def _batches(self) -> Iterator[list[_PackedEntry]]:
         """Yields the records buffered so far. Including later ones would create many tiny files."""
         waiting = len(self._records)
         for start in range(0, waiting, _BATCH):
             yield [self._records.popleft() for _ in range(min(_BATCH, waiting - start))]
 
-    def _write(self, pending: list[_Record]) -> None:
+    def _write(self, pending: list[_PackedEntry]) -> None:
         for records in _by_model(pending):
             version, rows = records[0].version, sum(record.rows for record in records)
             try:
@@ -176,13 +176,13 @@ def family_table(name: str) -> str:
     return _VARIANT.sub("", name)
 
 
-def _by_model(records: list[_Record]) -> list[list[_Record]]:
-    groups: dict[tuple[int, int], list[_Record]] = {}
+def _by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:
+    groups: dict[tuple[int, int], list[_PackedEntry]] = {}
     for record in records:
         groups.setdefault((id(record.version), id(record.plan)), []).append(record)
     return list(groups.values())
 
 
-def _sampled(entry: Entry, bound: int) -> bool:
+def _is_sampled(entry: PredictionEntry, bound: int) -> bool:
     keys = [[row[key.name] for key in entry.plan.keys] for row in entry.rows]
     return zlib.crc32(orjson.dumps(keys)) < bound

@@ -2,7 +2,7 @@
 
 The conversion to columns would compete with requests for the interpreter lock, so the replica only
 packs records, which takes a few microseconds. A batch is a MessagePack stream: first the values
-that all its records share (``Origin``), then the records.
+that all its records share (``BatchOrigin``), then the records.
 
 Defaults are stored as null: states that are all ``value``, and substitutes that are all
 ``none``. Batches of earlier releases have them as well. Answers that are kept by entity are packed
@@ -23,18 +23,18 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.online import Served
-from tondo.features.online.served import ServedMany
+from tondo.features.online.served import ServedBatch
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.serving.inputs.plan import RequestShape, position_data
-from tondo.serving.models.model import Scored, Version
+from tondo.serving.models.model import ScoreResult, Version
 from tondo.training.package.answer import PREDICTION
 
 _TIME = pa.timestamp("us", tz="UTC")
-_ROWS = 256
+_MAX_RECORD_ROWS = 256
 """The maximum rows packed per call. More would block the replica's other threads."""
-_TOGETHER = 4_096
+_CHUNK_ROWS = 4_096
 """The number of rows converted per chunk, which bounds the writer's memory use."""
-_ROWS_OF = 5
+_ROWS_INDEX = 5
 """The index of the rows in a record."""
 
 _FIXED: tuple[tuple[str, pa.DataType], ...] = (
@@ -58,7 +58,7 @@ _FIXED: tuple[tuple[str, pa.DataType], ...] = (
 
 
 @dataclass(slots=True)
-class Entry:
+class PredictionEntry:
     """One answered request. Times are in UTC µs."""
 
     request_id: str
@@ -66,12 +66,12 @@ class Entry:
     plan: RequestShape
     rows: Sequence[dict[str, object]]
     logged_at: int
-    scored: Scored
+    scored: ScoreResult
     latency_us: int
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class BatchOrigin:
     """The values that all records of a batch share: model version, inputs and features."""
 
     service: str
@@ -99,9 +99,9 @@ class Origin:
         return hashlib.sha256(orjson.dumps(types)).hexdigest()[:16]
 
 
-def origin_of(version: Version, plan: RequestShape) -> Origin:
+def origin_of(version: Version, plan: RequestShape) -> BatchOrigin:
     """The values that all records of a model version share."""
-    return Origin(
+    return BatchOrigin(
         plan.service,
         version.family,
         version.version,
@@ -119,14 +119,16 @@ def fixed_columns() -> frozenset[str]:
     return frozenset(name for name, _ in _FIXED)
 
 
-def packed(entry: Entry) -> bytes:
+def pack_entry(entry: PredictionEntry) -> bytes:
     """Packs an entry, into several records if it has many rows."""
-    if len(entry.rows) <= _ROWS:
-        return _packed(entry, 0)
-    return b"".join(_packed(entry, start) for start in range(0, len(entry.rows), _ROWS))
+    if len(entry.rows) <= _MAX_RECORD_ROWS:
+        return _pack_record(entry, 0)
+    return b"".join(
+        _pack_record(entry, start) for start in range(0, len(entry.rows), _MAX_RECORD_ROWS)
+    )
 
 
-def batch(origin: Origin, records: Iterable[bytes]) -> bytes:
+def batch(origin: BatchOrigin, records: Iterable[bytes]) -> bytes:
     """Joins records with the same origin to a batch."""
     return b"".join((_packer().pack(astuple(origin)), *records))
 
@@ -135,29 +137,31 @@ def read_batch(payload: bytes) -> pa.Table:
     """Converts a batch to a table of ``origin.schema``, one row per prediction."""
     stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(payload))
     stream.feed(payload)
-    origin = Origin(*next(stream))
-    tables = (_table(origin, records) for records in _some(stream))
+    origin = BatchOrigin(*next(stream))
+    tables = (_table(origin, records) for records in _chunks(stream))
     return pa.concat_tables([origin.schema.empty_table(), *tables])
 
 
-def _some(stream: Iterable[Any]) -> Iterator[list[Any]]:
+def _chunks(stream: Iterable[Any]) -> Iterator[list[Any]]:
     """Groups records into chunks of a few thousand rows."""
     records: list[Any] = []
     rows = 0
     for record in stream:
         records.append(record)
-        rows += len(record[_ROWS_OF])
-        if rows >= _TOGETHER:
+        rows += len(record[_ROWS_INDEX])
+        if rows >= _CHUNK_ROWS:
             yield records
             records, rows = [], 0
     if records:
         yield records
 
 
-def _packed(entry: Entry, start: int) -> bytes:
-    scored, chunk = entry.scored, slice(start, start + _ROWS)
+def _pack_record(entry: PredictionEntry, start: int) -> bytes:
+    scored, chunk = entry.scored, slice(start, start + _MAX_RECORD_ROWS)
     features = scored.served[chunk]
-    served = _by_entity(features) if isinstance(features, ServedMany) else [*map(_by_row, features)]
+    served = (
+        _by_entity(features) if isinstance(features, ServedBatch) else [*map(_by_row, features)]
+    )
     header = entry.request_id, start, entry.logged_at, entry.latency_us, scored.degradation.level
     record = *header, entry.rows[chunk], scored.predictions[chunk], served
     content: bytes = _packer().pack(record)
@@ -166,15 +170,15 @@ def _packed(entry: Entry, start: int) -> bytes:
 
 def _by_row(row: Served) -> tuple[object, ...]:
     substitutes = None if row.is_plain else row.substitutes
-    return row.at, row.values, _unusual(row.states), substitutes, row.positions
+    return row.at, row.values, _non_default_states(row.states), substitutes, row.positions
 
 
-def _by_entity(many: ServedMany) -> dict[str, object]:
+def _by_entity(many: ServedBatch) -> dict[str, object]:
     groups = [
         (
             group.role,
             group.outputs,
-            [(values, _unusual(states), at) for values, states, at, _ in group.entities],
+            [(values, _non_default_states(states), at) for values, states, at, _ in group.entities],
             group.places,
         )
         for group in many.groups
@@ -182,7 +186,7 @@ def _by_entity(many: ServedMany) -> dict[str, object]:
     return {"at": many.at, "groups": groups}
 
 
-def _unusual(states: list[str]) -> list[str] | None:
+def _non_default_states(states: list[str]) -> list[str] | None:
     return None if states.count("value") == len(states) else states
 
 
@@ -200,7 +204,7 @@ def _packer() -> Any:
     return _packers.packer
 
 
-def _table(origin: Origin, records: Sequence[Any]) -> pa.Table:
+def _table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
     rows = [row for record in records for row in _rows(origin, record)]
     request_ids, row_numbers, *others = zip(*(row[0] for row in rows), strict=True)
     features = zip(*(row[1] for row in rows), strict=True)
@@ -212,7 +216,9 @@ def _table(origin: Origin, records: Sequence[Any]) -> pa.Table:
     return pa.Table.from_arrays(arrays, schema=schema)
 
 
-def _rows(origin: Origin, record: Any) -> Iterator[tuple[tuple[object, ...], tuple[object, ...]]]:
+def _rows(
+    origin: BatchOrigin, record: Any
+) -> Iterator[tuple[tuple[object, ...], tuple[object, ...]]]:
     """For each row, the fixed columns except those from the origin, and the features."""
     request_id, start, logged_at, latency_us, level, rows, predictions, served = record
     if isinstance(served, Mapping):
@@ -262,11 +268,11 @@ def _array(values: Any, dtype: pa.DataType) -> pa.Array:
     if pa.types.is_map(dtype):
         values = [list(v.items()) if isinstance(v, Mapping) else v for v in values]
     elif dtype == pa.list_(pa.string()):
-        return _few_distinct(values, dtype)
+        return _low_cardinality_array(values, dtype)
     return pa.array(values, type=dtype)
 
 
-def _few_distinct(values: Sequence[Any], dtype: pa.DataType) -> pa.Array:
+def _low_cardinality_array(values: Sequence[Any], dtype: pa.DataType) -> pa.Array:
     """Converts lists with few distinct values, such as states. Each distinct one is built once."""
     indexes: dict[Any, int] = {}
     codes = [indexes.setdefault(value, len(indexes)) for value in values]

@@ -27,9 +27,9 @@ from tondo.serving.prediction_logs.records import read_batch
 
 _NOTE = "batch.json"
 _SUFFIX = ".records"
-_ASIDE = ".unreadable"
-_FILES_A_BATCH = 512
-_PIECE = 256 * 1024
+_UNREADABLE_SUFFIX = ".unreadable"
+_FILES_PER_BATCH = 512
+_CHUNK_BYTES = 256 * 1024
 _log = logging.getLogger("tondo.serving")
 
 
@@ -64,12 +64,12 @@ class SpoolSink:
             temporary.open("wb") as file,
         ):
             # In pieces, because many kernels do not let other threads run during a system call.
-            for start in range(0, len(batch), _PIECE):
-                file.write(memoryview(batch)[start : start + _PIECE])
+            for start in range(0, len(batch), _CHUNK_BYTES):
+                file.write(memoryview(batch)[start : start + _CHUNK_BYTES])
 
 
 @dataclass(frozen=True, slots=True)
-class Committed:
+class SpoolCommitResult:
     """The rows that one call committed, by table."""
 
     rows: dict[str, int]
@@ -87,22 +87,22 @@ class SpoolCommitter:
         self._directory = directory
         self._lake = lake
 
-    def commit(self) -> Committed:
+    def commit(self) -> SpoolCommitResult:
         """Commits everything spooled before the call, each record exactly once.
 
         If a table fails, its records stay in the spool. The other tables are committed, and then
         the error is raised.
         """
         self._directory.mkdir(parents=True, exist_ok=True)
-        with holding(self._directory):
+        with lock_spool(self._directory):
             tables = sorted(p for p in self._directory.iterdir() if p.is_dir())
-            drained = {p.name: self._tried(p) for p in tables}
+            drained = {p.name: self._try_drain(p) for p in tables}
         failures = [rows for rows in drained.values() if isinstance(rows, Exception)]
         if failures:
             raise failures[0]
-        return Committed({n: r for n, r in drained.items() if isinstance(r, int) and r})
+        return SpoolCommitResult({n: r for n, r in drained.items() if isinstance(r, int) and r})
 
-    def _tried(self, directory: Path) -> int | Exception:
+    def _try_drain(self, directory: Path) -> int | Exception:
         try:
             return self._drain(directory)
         except Exception as error:
@@ -119,10 +119,10 @@ class SpoolCommitter:
         note = directory / _NOTE
         if note.exists():
             yield orjson.loads(note.read_bytes())
-        names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _ASIDE)
+        names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _UNREADABLE_SUFFIX)
         for group in _by_columns(names):
-            for start in range(0, len(group), _FILES_A_BATCH):
-                batch = group[start : start + _FILES_A_BATCH]
+            for start in range(0, len(group), _FILES_PER_BATCH):
+                batch = group[start : start + _FILES_PER_BATCH]
                 _write_note(note, batch)
                 yield batch
 
@@ -144,7 +144,7 @@ class SpoolCommitter:
 
 def _read(path: Path) -> pa.Table | None:
     """Reads the records of a file. Returns None if it is unreadable, now or before a crash."""
-    quarantine_path = path.with_name(path.name + _ASIDE)
+    quarantine_path = path.with_name(path.name + _UNREADABLE_SUFFIX)
     if quarantine_path.exists():
         return None
     payload = path.read_bytes()
@@ -171,7 +171,7 @@ def _write_note(path: Path, names: list[str]) -> None:
 
 
 @contextmanager
-def holding(directory: Path) -> Iterator[None]:
+def lock_spool(directory: Path) -> Iterator[None]:
     """Locks a spool against committers. Replicas can still write to it."""
     with (directory / ".lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)

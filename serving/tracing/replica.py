@@ -22,9 +22,9 @@ from tondo.features.errors import TondoError
 from tondo.features.online import Served
 from tondo.serving.inputs.call import Call
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import LoadedModel, Reader, Runtime
+from tondo.serving.models.model import FeatureRowReader, LoadedModel, Runtime
 from tondo.serving.models.slots import LoadService
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.serving.predictor import OnlineFeatures, PredictionLog
 from tondo.serving.tracing.tracer import Traces, is_traced
 from tondo.serving.web.routes import find
@@ -62,7 +62,7 @@ class TracedApp:
         attributes = {HTTP_REQUEST_METHOD: method, HTTP_ROUTE: route}
         name = f"{method} {route}".strip()
         with self.traces.span(name, attributes, parent, SpanKind.SERVER) as span:
-            await self.app(scope, receive, _noted(span, send))
+            await self.app(scope, receive, _wrap_send(span, send))
 
     def at_once(self, call: Call) -> Response | None:
         """Answers a short request, unless it is sampled."""
@@ -75,7 +75,7 @@ class TracedApp:
 class TracedReader:
     """Wraps a feature reader to trace its reads."""
 
-    reader: Reader
+    reader: FeatureRowReader
     traces: Traces
 
     def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
@@ -111,7 +111,7 @@ class TracedLog:
     log: PredictionLog
     traces: Traces
 
-    def record(self, entry: Entry) -> None:
+    def record(self, entry: PredictionEntry) -> None:
         """Records an answer."""
         if not is_traced():
             self.log.record(entry)
@@ -166,7 +166,7 @@ def _route(scope: Scope) -> str:
         return ""
 
 
-def _noted(span: Span, send: Send) -> Send:
+def _wrap_send(span: Span, send: Send) -> Send:
     """Wraps ``send`` to record the response status and request ID on the span."""
 
     async def traced_send(message: Message) -> None:

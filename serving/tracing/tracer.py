@@ -18,9 +18,9 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from tondo.serving.logs import TRACEPARENT
 
 _HEADERS = ("traceparent", "tracestate")
-_LONGEST = 512
+_MAX_HEADER_LENGTH = 512
 """The propagator would log a warning for each longer header."""
-_EVERY_MS = 1_000
+_EXPORT_INTERVAL_MS = 1_000
 _W3C = TraceContextTextMapPropagator()
 
 
@@ -36,7 +36,7 @@ class Traces:
         resource = Resource.create({SERVICE_NAME: "tondo"})
         self._provider = TracerProvider(sampler=ALWAYS_ON, resource=resource)
         self._provider.add_span_processor(
-            BatchSpanProcessor(exporter, schedule_delay_millis=_EVERY_MS)
+            BatchSpanProcessor(exporter, schedule_delay_millis=_EXPORT_INTERVAL_MS)
         )
         self._tracer = self._provider.get_tracer("tondo")
         self._rate = rate
@@ -45,7 +45,7 @@ class Traces:
         """The context of a request if it is sampled, from its HTTP headers."""
         if b"traceparent" in headers:
             carrier = {name: headers.get(name.encode(), b"").decode("latin-1") for name in _HEADERS}
-            parent = _parent({name: value[:_LONGEST] for name, value in carrier.items()})
+            parent = _parent({name: value[:_MAX_HEADER_LENGTH] for name, value in carrier.items()})
             context = trace.get_current_span(parent).get_span_context()
             if context.is_valid:
                 return parent if context.trace_flags.sampled else None

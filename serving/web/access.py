@@ -21,7 +21,7 @@ from tondo.serving.web.project_keys import matches_in, project_of_key
 
 KINDS = ("models", "features", "sources")
 """The resource kinds that a key can be scoped to, as ``KIND/NAME``."""
-_THIS_MACHINE = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
+_LOOPBACK_HOST = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
 _log = logging.getLogger("tondo.serving")
 
 
@@ -41,20 +41,20 @@ class KeyCheck(Protocol):
         ...
 
 
-def refuse_other_names(host: bytes) -> None:
+def require_local_host(host: bytes) -> None:
     """Raises Forbidden unless the Host header names the loopback address.
 
     This prevents DNS rebinding while access control is off: a remote site could otherwise point its
     own hostname at this machine after a browser has loaded its page.
     """
-    if host and _THIS_MACHINE.fullmatch(host) is None:
+    if host and _LOOPBACK_HOST.fullmatch(host) is None:
         raise Forbidden(
             f"access control is off, and the request is for {host.decode('latin-1')}",
             "Use localhost or 127.0.0.1, or set http.auth to on.",
         )
 
 
-def refuse_strangers(keys: KeyCheck, authorization: bytes, path: str) -> None:
+def require_api_key(keys: KeyCheck, authorization: bytes, path: str) -> None:
     """Raises Unauthorized without a valid API key, or Forbidden if the path is out of its scope."""
     if not keys.allows(authorization):
         raise Unauthorized(

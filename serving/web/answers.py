@@ -12,14 +12,14 @@ import pyarrow as pa
 from tondo.serving.errors import Unavailable, UnknownModel
 from tondo.serving.inference import scores
 from tondo.serving.inference.request import InferRequest, read_infer
-from tondo.serving.inference.scores import INPUT, Inferred, ready_model, refuse_unready
+from tondo.serving.inference.scores import INPUT, InferResult, check_models_ready, ready_model
 from tondo.serving.inputs.arrow import (
     ARROW,
     read_table,
     request_of,
-    request_to_any,
     tensors_of,
-    written,
+    untyped_request,
+    write_arrow_stream,
 )
 from tondo.serving.inputs.body import Request, parse_json
 from tondo.serving.inputs.call import Call, Reply, ServedOperation
@@ -60,7 +60,7 @@ def _predict_table(predictor: Predictor, call: Call) -> Reply:
     answer = predictor.predict(name, request, call.id, explain=call.wants_provenance)
     columns = columns_of(answer.pop("predictions"), answer.pop("predicted_classes", ()))  # type: ignore[arg-type]
     metadata = {name: orjson.dumps(value, option=_OPTIONS) for name, value in answer.items()}
-    return Reply(written(columns, metadata), ARROW)
+    return Reply(write_arrow_stream(columns, metadata), ARROW)
 
 
 def _request(predictor: Predictor, name: str, table: pa.Table) -> Request:
@@ -69,7 +69,7 @@ def _request(predictor: Predictor, name: str, table: pa.Table) -> Request:
     except (UnknownModel, Unavailable):
         if not predictor.has_fallback(name):
             raise
-        return request_to_any(table)
+        return untyped_request(table)
 
 
 def _json(answer: object) -> Reply:
@@ -78,7 +78,7 @@ def _json(answer: object) -> Reply:
 
 def ready(predictor: Predictor, call: Call) -> Reply:
     """Confirms that every model is served. Raises Unavailable with the names of the others."""
-    refuse_unready(predictor.loaded.refused)
+    check_models_ready(predictor.loaded.refused)
     return _json({"ready": True})
 
 
@@ -86,9 +86,13 @@ def infer(predictor: Predictor, call: Call) -> Reply:
     """Scores the tensors of a body. Raises BadInput if they are invalid."""
     name, version = call.arguments["model"], call.arguments.get("version", "")
     if call.kind == ARROW:
-        return _table(scores.infer(predictor, name, version, lambda: _of_table(call.body)))
+        return _arrow_reply(
+            scores.infer(predictor, name, version, lambda: _parse_arrow_request(call.body))
+        )
     size = call.headers.get(b"inference-header-content-length", b"")
-    reply = _written(scores.infer(predictor, name, version, lambda: read_infer(call.body, size)))
+    reply = _infer_reply(
+        scores.infer(predictor, name, version, lambda: read_infer(call.body, size))
+    )
     if b"gzip" not in call.headers.get(b"accept-encoding", b""):
         return reply
     packed = gzip.compress(reply.body, compresslevel=1)
@@ -106,7 +110,7 @@ _TENSORS: Mapping[str, Mapping[str, Any]] = {
 }
 
 
-def described(name: str, model: LoadedModel) -> dict[str, Any]:
+def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
     """The inputs and outputs of a model as data.
 
     ``categories`` lists each column's categories in code order.
@@ -139,18 +143,18 @@ def described(name: str, model: LoadedModel) -> dict[str, Any]:
     }
 
 
-def _of_table(body: bytes) -> InferRequest:
+def _parse_arrow_request(body: bytes) -> InferRequest:
     return InferRequest("", tensors_of(read_table(body)), True)
 
 
-def _table(result: Inferred) -> Reply:
+def _arrow_reply(result: InferResult) -> Reply:
     metadata = {"model_name": result.name, "model_version": result.version}
     if result.degradation.level:
         metadata["degradation"] = orjson.dumps(result.degradation.data()).decode()
-    return Reply(written(result.answer.columns(result.scores), metadata), ARROW)
+    return Reply(write_arrow_stream(result.answer.columns(result.scores), metadata), ARROW)
 
 
-def _written(result: Inferred) -> Reply:
+def _infer_reply(result: InferResult) -> Reply:
     request = result.request
     message: dict[str, object] = {"model_name": result.name, "model_version": result.version}
     if request.id:
@@ -181,7 +185,7 @@ def _model_ready(predictor: Predictor, call: Call) -> Reply:
     return _json({"name": call.arguments["model"], "ready": True})
 
 
-_ANSWERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
+_HANDLERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
     "predict": predict,
     "features": features,
     "infer": infer,
@@ -194,7 +198,7 @@ _ANSWERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
     "ready": ready,
     "model_ready": _model_ready,
     "metadata": lambda predictor, call: _json(
-        described(call.arguments["model"], _model(predictor, call))
+        model_metadata(call.arguments["model"], _model(predictor, call))
     ),
 }
 _LIMITED = ("predict", "features", "infer")
@@ -202,7 +206,7 @@ _LIMITED = ("predict", "features", "infer")
 OPERATIONS = {
     route.operation: ServedOperation(
         route.operation,
-        _ANSWERS[route.operation],
+        _HANDLERS[route.operation],
         route.is_open,
         is_cheap=route.operation not in _LIMITED,
     )

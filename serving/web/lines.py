@@ -16,7 +16,7 @@ import orjson
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
-from tondo.features.system.deadline import ENDLESS, Deadline
+from tondo.features.system.deadline import NO_DEADLINE, Deadline
 from tondo.serving.admission import TIMEOUT, Admitted, headers_of
 from tondo.serving.errors import Overloaded
 from tondo.serving.handler import RequestHandler
@@ -29,16 +29,16 @@ from tondo.serving.web.request_body import Message, Receive, body_parts
 NDJSON = b"application/x-ndjson"
 MAX_LINE = 1024 * 1024
 MAX_STREAMS = 64
-_AT_A_TIME = 64
-_PATIENCE = 30 * SECOND
+_BATCH_SIZE = 64
+_ADMISSION_TIMEOUT = 30 * SECOND
 """How long a stream waits for admission before it ends with an error."""
-_AGAIN_S = 0.05
+_RETRY_S = 0.05
 _IDLE_S = 60.0
 """How long a client may neither send nor read before its stream is closed."""
 
 Send = Callable[[Message], Awaitable[None]]
 T = TypeVar("T")
-AnswerLine = Mapping[str, object]
+ResponseLine = Mapping[str, object]
 
 
 class NumberedRow(NamedTuple):
@@ -109,7 +109,7 @@ class _Stream:
         self._model = call.arguments["model"]
         timeout = call.headers.get(TIMEOUT)
         admitted = handler.admission.enter(call.path, {} if timeout is None else {TIMEOUT: timeout})
-        self._deadline: Deadline = ENDLESS if timeout is None else admitted
+        self._deadline: Deadline = NO_DEADLINE if timeout is None else admitted
 
     async def waited(self, step: Awaitable[T]) -> T:
         """Waits until the client sends or reads. Raises DeadlinePassed if that takes too long."""
@@ -128,54 +128,54 @@ class _Stream:
         offset = 0
         try:
             async for lines in _lines(parts):
-                for start in range(0, len(lines), _AT_A_TIME):
-                    group = lines[start : start + _AT_A_TIME]
+                for start in range(0, len(lines), _BATCH_SIZE):
+                    group = lines[start : start + _BATCH_SIZE]
                     # The turn ends before the work, so that loading a model does not block other
                     # streams.
                     async with self._turn:
                         await asyncio.sleep(0)
-                    answers = await self._answered(group, offset)
+                    answers = await self._process_lines(group, offset)
                     offset += len(group)
                     yield b"".join(map(_line, answers))
         except Exception as error:
             yield _line({**_problem(offset, error, self._call.id), "ends_stream": True})
 
-    async def _answered(self, lines: Sequence[bytes], offset: int) -> list[AnswerLine]:
+    async def _process_lines(self, lines: Sequence[bytes], offset: int) -> list[ResponseLine]:
         """Returns the response lines for a group of lines, numbered from ``offset``."""
-        answers: dict[int, AnswerLine] = {}
+        answers: dict[int, ResponseLine] = {}
         rows: list[NumberedRow] = []
         try:
-            with await self._admitted(sum(map(len, lines))) as admitted:
+            with await self._admit(sum(map(len, lines))) as admitted:
                 for number, line in enumerate(lines, offset):
                     try:
                         rows.append(NumberedRow(number, _read(line)))
                     except BadInput as error:
                         answers[number] = _problem(number, error)
                 for run in _runs(rows):
-                    answers |= await self._predicted(admitted, run)
+                    answers |= await self._predict(admitted, run)
         except Exception as error:
             # If the client's own deadline has passed, that is not our fault.
             self._handler.failed(self._call, error, is_our_fault=self._deadline.left() > 0)
             raise
         return [answers[number] for number in sorted(answers)]
 
-    async def _admitted(self, size: int) -> Admitted:
+    async def _admit(self, size: int) -> Admitted:
         """Admits rows of ``size`` bytes. Raises Overloaded, and the stream's DeadlinePassed."""
         self._deadline.check()
         clock = self._handler.predictor.clock
-        until = clock.now() + _PATIENCE
+        until = clock.now() + _ADMISSION_TIMEOUT
         while True:
-            left = None if self._deadline is ENDLESS else self._deadline.left()
+            left = None if self._deadline is NO_DEADLINE else self._deadline.left()
             try:
-                return await self._handler.admission.let_in(self._call.path, headers_of(size, left))
+                return await self._handler.admission.admit(self._call.path, headers_of(size, left))
             except Overloaded:
                 if clock.now() >= until:
                     raise
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
 
-    async def _predicted(
+    async def _predict(
         self, admitted: Admitted, run: Sequence[NumberedRow]
-    ) -> dict[int, AnswerLine]:
+    ) -> dict[int, ResponseLine]:
         """The answers by row number. If a row is invalid, each row is scored alone to find it.
 
         Each of these calls waits for the model itself, so that finished rows are not scored again.
@@ -191,7 +191,7 @@ class _Stream:
         except BadInput as error:
             if len(run) == 1:
                 return {offset: _problem(offset, error)}
-            per_row = [await self._predicted(admitted, [row]) for row in run]
+            per_row = [await self._predict(admitted, [row]) for row in run]
             return {number: answer for answers in per_row for number, answer in answers.items()}
         shared = {"version": answer["model"]["version"]}
         if answer["degradation"]["level"]:
@@ -236,10 +236,10 @@ def _runs(rows: Sequence[NumberedRow]) -> Iterator[list[NumberedRow]]:
         yield [rows[index] for index in indexes]
 
 
-def _line(answer: AnswerLine) -> bytes:
+def _line(answer: ResponseLine) -> bytes:
     return orjson.dumps(answer, option=orjson.OPT_APPEND_NEWLINE)
 
 
-def _problem(row: int, error: Exception, request_id: str = "") -> AnswerLine:
+def _problem(row: int, error: Exception, request_id: str = "") -> ResponseLine:
     what, hint = message_of(error, request_id)
     return {"row": row, "status": status_of(error)[0], "detail": what, "hint": hint}

@@ -17,7 +17,7 @@ from tondo.serving.inputs.body import MAX_BODY, too_large
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 T = TypeVar("T")
-GONE = 0
+CLIENT_GONE = 0
 """The deadline set when a client is too slow or disconnects. This is not a service failure."""
 _GZIP = b"\x1f\x8b"
 
@@ -27,7 +27,7 @@ async def body_parts(receive: Receive) -> AsyncIterator[bytes]:
     more = True
     while more:
         message = await receive()
-        refuse_half(message)
+        check_connected(message)
         yield message.get("body", b"")
         more = message.get("more_body", False)
 
@@ -38,13 +38,13 @@ async def drop_body(receive: Receive) -> None:
         pass
 
 
-def refuse_half(message: Message) -> None:
+def check_connected(message: Message) -> None:
     """Raises BadInput if the client has disconnected before the end of the body."""
     if message["type"] == "http.disconnect":
         raise BadInput("the connection ended before the request was complete", "Retry the request.")
 
 
-class Bodies:
+class BodyBudget:
     """Tracks and limits the memory that a replica uses for large request bodies."""
 
     def __init__(self, most: int = 64 * MAX_BODY) -> None:
@@ -57,7 +57,7 @@ class IncomingBody:
 
     __slots__ = ("_bodies", "_receive", "_size", "is_read")
 
-    def __init__(self, bodies: Bodies, receive: Receive) -> None:
+    def __init__(self, bodies: BodyBudget, receive: Receive) -> None:
         self._bodies = bodies
         self._receive = receive
         self.is_read = False
@@ -75,13 +75,13 @@ class IncomingBody:
         message = await self._receive()
         body: bytes = message.get("body", b"")
         if message.get("more_body", False):
-            body = await self._rest([body])
+            body = await self._read_remaining([body])
         elif len(body) > MAX_BODY:
             raise too_large(len(body))
         encoding = headers.get(b"content-encoding")
         if encoding is None:
             return body
-        content = await asyncio.to_thread(_decompressed, body, encoding.lower())
+        content = await asyncio.to_thread(_decompress, body, encoding.lower())
         self._hold(len(content))
         return content
 
@@ -90,13 +90,13 @@ class IncomingBody:
         if not self.is_read:
             await drop_body(self._receive)
 
-    async def watched(self, reply: Awaitable[T], deadline: Deadline) -> T:
+    async def await_reply(self, reply: Awaitable[T], deadline: Deadline) -> T:
         """Waits for a slow reply, and lets its deadline pass if the client disconnects."""
 
         async def disconnect() -> None:
             while (await self._receive())["type"] != "http.disconnect":
                 pass
-            deadline.until = GONE
+            deadline.until = CLIENT_GONE
 
         disconnecting = asyncio.create_task(disconnect())
         try:
@@ -104,12 +104,12 @@ class IncomingBody:
         finally:
             disconnecting.cancel()
 
-    async def _rest(self, parts: list[bytes]) -> bytes:
+    async def _read_remaining(self, parts: list[bytes]) -> bytes:
         size, more = len(parts[0]), True
         refusal: Exception | None = None
         while more:
             message = await self._receive()
-            refuse_half(message)
+            check_connected(message)
             part: bytes = message.get("body", b"")
             size += len(part)
             more = message.get("more_body", False)
@@ -143,7 +143,7 @@ class IncomingBody:
         self._size = 0
 
 
-def _decompressed(body: bytes, encoding: bytes) -> bytes:
+def _decompress(body: bytes, encoding: bytes) -> bytes:
     """Decompresses a body, up to the maximum size. Raises BadInput and TooLarge.
 
     A JSON object is returned unchanged, whatever the header says, because ``tritonclient`` leaves
@@ -154,7 +154,7 @@ def _decompressed(body: bytes, encoding: bytes) -> bytes:
     if encoding not in (b"gzip", b"deflate"):
         raise BadInput(f"unknown encoding {encoding.decode('latin-1')!r}", "Use gzip or deflate.")
     try:
-        content = _gunzipped(body) if body.startswith(_GZIP) else _inflated(body)
+        content = _gunzip(body) if body.startswith(_GZIP) else _inflate(body)
     except (zlib.error, gzip.BadGzipFile) as error:
         raise BadInput(f"the compressed body is damaged: {error}") from None
     except EOFError:
@@ -164,13 +164,13 @@ def _decompressed(body: bytes, encoding: bytes) -> bytes:
     return content
 
 
-def _gunzipped(body: bytes) -> bytes:
+def _gunzip(body: bytes) -> bytes:
     """Decompresses all gzip members. Appending to a gzip file adds a member."""
     with gzip.GzipFile(fileobj=io.BytesIO(body)) as file:
         return file.read(MAX_BODY + 1)
 
 
-def _inflated(body: bytes) -> bytes:
+def _inflate(body: bytes) -> bytes:
     unpacker = zlib.decompressobj()
     content = unpacker.decompress(body, MAX_BODY + 1)
     if len(content) <= MAX_BODY and not unpacker.eof:

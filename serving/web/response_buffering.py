@@ -15,7 +15,7 @@ from typing import Any
 from uvicorn import config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from tondo.serving.capacity.busy import BUSY, CAME
+from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY
 
 
 class OneWriteProtocol(HttpToolsProtocol):
@@ -23,7 +23,7 @@ class OneWriteProtocol(HttpToolsProtocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Starts a connection."""
-        super().connection_made(Gathering(transport, self.loop))  # type: ignore[arg-type]
+        super().connection_made(CoalescingTransport(transport, self.loop))  # type: ignore[arg-type]
         connection = transport.get_extra_info("socket")
         # Uvloop's transport creates a new socket object for every access, which takes 15 µs.
         self._socket = socket.fromfd(connection.fileno(), connection.family, connection.type)
@@ -42,11 +42,11 @@ class OneWriteProtocol(HttpToolsProtocol):
 
     def on_headers_complete(self) -> None:
         """Starts a request, and records its arrival time."""
-        self.scope[CAME] = BUSY.came(self._socket, perf_counter_ns())  # type: ignore[literal-required]
+        self.scope[ARRIVAL_KEY] = BUSY.came(self._socket, perf_counter_ns())  # type: ignore[literal-required]
         super().on_headers_complete()
 
 
-class Gathering:
+class CoalescingTransport:
     """A transport that sends the head of a response with the next write."""
 
     __slots__ = ("_head", "_loop", "_transport")
@@ -81,6 +81,6 @@ class Gathering:
         self._transport.close()
 
 
-def answer_in_one_write() -> None:
+def enable_write_coalescing() -> None:
     """Makes all Uvicorn servers that this process starts from now on use this protocol."""
     config.HTTP_PROTOCOLS["auto"] = "tondo.serving.web.short_requests:ShortRequests"

@@ -11,8 +11,8 @@ from urllib.parse import unquote
 
 from tondo.serving.errors import NotFound, WrongMethod
 
-LONGEST_ARGUMENT = 200
-_REMEMBERED = 8_192
+MAX_ARGUMENT_LENGTH = 200
+_CACHE_SIZE = 8_192
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ ROUTES = (
 )
 
 
-@lru_cache(maxsize=_REMEMBERED)
+@lru_cache(maxsize=_CACHE_SIZE)
 def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
     """The route of a request, and the arguments in its path. Raises NotFound and WrongMethod."""
     matches = [
@@ -73,7 +73,7 @@ def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
 
 
 def _pattern(path: str) -> re.Pattern[str]:
-    argument = rf"(?P<\1>[^/]{{1,{LONGEST_ARGUMENT}}})"
+    argument = rf"(?P<\1>[^/]{{1,{MAX_ARGUMENT_LENGTH}}})"
     return re.compile(re.sub(r"{(\w+)}", argument, path) + "/?")
 
 

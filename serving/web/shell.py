@@ -18,11 +18,11 @@ from typing import Any, Protocol
 import orjson
 
 from tondo.features.errors import TondoError
-from tondo.features.system.deadline import ENDLESS, current_deadline, set_deadline
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
 from tondo.serving.admission.admission import DIRECT
-from tondo.serving.capacity.busy import BUSY, CAME
+from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY
 from tondo.serving.errors import NotFound, Overloaded
-from tondo.serving.handler import Counted, RequestHandler
+from tondo.serving.handler import RequestHandler, RequestScope
 from tondo.serving.inputs.call import Call, Reply
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
@@ -31,7 +31,7 @@ from tondo.serving.web.access import KeyCheck
 from tondo.serving.web.answers import OPERATIONS
 from tondo.serving.web.lines import LINES, LineStreams
 from tondo.serving.web.problem import PROBLEM_JSON, headers_of, problem_of
-from tondo.serving.web.request_body import GONE, Bodies, IncomingBody
+from tondo.serving.web.request_body import CLIENT_GONE, BodyBudget, IncomingBody
 from tondo.serving.web.routes import find
 
 Scope = MutableMapping[str, Any]
@@ -92,7 +92,7 @@ class BoundedEvents:
             self._bytes -= len(body)
 
 
-class AnsweringApp(Protocol):
+class FastPathApp(Protocol):
     """An ASGI application that can also serve short requests inline."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -118,7 +118,7 @@ class PredictionApp:
         self.admission = self.handler.admission
         self._streams = LineStreams(self.handler)
         self._events = BoundedEvents(events)
-        self._bodies = Bodies()
+        self._bodies = BodyBudget()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles one ASGI connection: a request, or the lifespan protocol."""
@@ -129,10 +129,10 @@ class PredictionApp:
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
         call = Call(scope["path"], dict(scope["headers"]), query=scope["query_string"])
-        call.came = scope.get(CAME, 0)
+        call.came = scope.get(ARRIVAL_KEY, 0)
         body = IncomingBody(self._bodies, receive)
         try:
-            with Counted(self.handler, call), body:
+            with RequestScope(self.handler, call), body:
                 route, call.arguments = find(scope["method"], call.path)
                 call.operation = OPERATIONS[route.operation]
                 if route.operation == "predict" and call.kind in _NDJSON:
@@ -162,7 +162,7 @@ class PredictionApp:
         if call.operation.is_cheap or not is_plain or BUSY.is_stuck:
             return None
         try:
-            return _response(200, self.handler.handle_at_once(call), call.id)
+            return _response(200, self.handler.handle_inline(call), call.id)
         except NotLoaded:
             return None
         except Exception as error:
@@ -170,7 +170,7 @@ class PredictionApp:
         finally:
             # Do not leak the ID and deadline to later work on this connection.
             REQUEST_ID.set("")
-            set_deadline(ENDLESS)
+            set_deadline(NO_DEADLINE)
 
     def _problem(self, error: Exception, call: Call) -> Response:
         status, body = problem_of(error, call.id)
@@ -181,7 +181,7 @@ class PredictionApp:
 
     def _caused_timeout(self, call: Call) -> bool:
         """Whether the service missed the deadline, and not a client that was slow or impatient."""
-        if call.operation.is_cheap or current_deadline().until == GONE:
+        if call.operation.is_cheap or current_deadline().until == CLIENT_GONE:
             return False
         return self.admission.is_at_fault(call.path, 504, call.headers)
 

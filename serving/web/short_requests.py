@@ -23,7 +23,7 @@ from tondo.serving.inputs.call import Call
 from tondo.serving.web.response_buffering import OneWriteProtocol
 from tondo.serving.web.shell import FastLane, Headers
 
-_REMEMBERED = 4_096
+_CACHE_SIZE = 4_096
 _END = b"\r\n\r\n"
 
 
@@ -44,7 +44,7 @@ class ShortRequests(OneWriteProtocol):
     def data_received(self, data: bytes) -> None:
         """Handles bytes received on the connection."""
         request = self._known(data) if self._is_between and self._is_free() else None
-        if request is not None and self._is_answered(request):
+        if request is not None and self._try_inline(request):
             return
         self._data, self._is_first = data, request is None
         super().data_received(data)
@@ -78,7 +78,7 @@ class ShortRequests(OneWriteProtocol):
         request, self._is_between = self._short, True
         if request is not None:
             self._is_first = False
-            if self._is_answered(request):
+            if self._try_inline(request):
                 self._short = None
                 self._remember(request)
                 return
@@ -91,7 +91,7 @@ class ShortRequests(OneWriteProtocol):
             self._begin(self._short.headers)
         super().shutdown()
 
-    def _is_answered(self, request: Call) -> bool:
+    def _try_inline(self, request: Call) -> bool:
         """Serves a request inline. Returns False if it needs the ASGI path."""
         self._last_active = self.loop.time()
         request.came = BUSY.came(self._socket, perf_counter_ns())
@@ -118,7 +118,7 @@ class ShortRequests(OneWriteProtocol):
         length = len(request.body)
         head = self._data[: len(self._data) - length]
         if head.endswith(_END) and head.count(_END) == 1:
-            if len(_heads) >= _REMEMBERED:
+            if len(_heads) >= _CACHE_SIZE:
                 _heads.clear()
             path, query = _target(self.url)
             _heads[head] = _Head(self.root_path + path, query, request.headers, length)
@@ -204,7 +204,7 @@ class _Head(NamedTuple):
 _heads: dict[bytes, _Head] = {}
 
 
-@lru_cache(_REMEMBERED)
+@lru_cache(_CACHE_SIZE)
 def _target(url: bytes) -> tuple[str, bytes]:
     """The path and query of a URL, as Uvicorn reads them."""
     parsed = httptools.parse_url(url)

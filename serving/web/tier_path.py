@@ -13,7 +13,7 @@ from tondo.serving.inputs.call import Call
 from tondo.serving.web.problem import PROBLEM_JSON
 from tondo.serving.web.request_body import drop_body
 from tondo.serving.web.routes import find
-from tondo.serving.web.shell import AnsweringApp, Receive, Response, Scope, Send
+from tondo.serving.web.shell import FastPathApp, Receive, Response, Scope, Send
 
 
 class TierPath:
@@ -24,7 +24,7 @@ class TierPath:
     it must not repeat them.
     """
 
-    def __init__(self, app: AnsweringApp, handler: RequestHandler, place: Place) -> None:
+    def __init__(self, app: FastPathApp, handler: RequestHandler, place: Place) -> None:
         self._app = app
         self._handler = handler
         self._place = place
@@ -35,7 +35,7 @@ class TierPath:
         if scope["type"] == "http":
             scope["path"] = scope["path"].removeprefix(self._path)
             call = Call(scope["path"], dict(scope["headers"]))
-            group = self._responsible(scope["method"], call)
+            group = self._target_group(scope["method"], call)
             if group != self._place.mine:
                 started = perf_counter_ns()
                 await drop_body(receive)
@@ -49,10 +49,10 @@ class TierPath:
     def at_once(self, call: Call) -> Response | None:
         """Answers a short request for a model of this tier."""
         call.path = call.path.removeprefix(self._path)
-        group = self._responsible("POST", call)
+        group = self._target_group("POST", call)
         return self._app.at_once(call) if group == self._place.mine else None
 
-    def _responsible(self, method: str, call: Call) -> Whose:
+    def _target_group(self, method: str, call: Call) -> Whose:
         """The replicas that serve the request. Invalid requests are answered here."""
         try:
             route, arguments = find(method, call.path)

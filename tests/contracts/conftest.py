@@ -11,7 +11,7 @@ import pytest
 from tests.servers.pgbouncer import Pooler
 from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
-from tondo.features.offline.lake_place import LakePlace
+from tondo.features.offline.lake_place import LakeLocation
 
 
 @pytest.fixture
@@ -21,7 +21,7 @@ def place_on_servers(
     pooled: Callable[[str], Pooler],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
-) -> LakePlace:
+) -> LakeLocation:
     """An empty place for a lake: its tables in an object storage, its catalog in PostgreSQL.
 
     A pooler gives each transaction any session, which is the least that a server promises.
@@ -31,4 +31,4 @@ def place_on_servers(
     name = f"lake{uuid4().hex}"
     postgres.database(name)
     url = pooled("transaction").url_of(name).replace("postgresql://", "postgresql+psycopg://")
-    return LakePlace(tmp_path / "node", f"{storage.bucket(name)}/here", url)
+    return LakeLocation(tmp_path / "node", f"{storage.bucket(name)}/here", url)

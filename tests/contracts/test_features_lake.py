@@ -13,7 +13,7 @@ import pytest
 
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.lake import DIGEST, MARK, Condition, Lake, Matcher, TableSpec
+from tondo.features.offline.lake import DIGEST, MARK_PREFIX, Condition, Lake, Matcher, TableSpec
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = pa.schema(
@@ -134,13 +134,15 @@ def test_the_same_digest_is_refused(lake: Lake) -> None:
 def test_marks_are_carried_and_other_entries_are_not(lake: Lake) -> None:
     """High-water marks stay in the latest summary until they are set anew."""
     lake.create(PLAIN)
-    lake.append(PLAIN.name, rows("a"), digest="one", summary={f"{MARK}p0": "7", "why": "test"})
-    lake.append(PLAIN.name, rows("b"), summary={f"{MARK}p1": "3"})
-    lake.append(PLAIN.name, rows("c"), summary={f"{MARK}p1": "4"})
+    lake.append(
+        PLAIN.name, rows("a"), digest="one", summary={f"{MARK_PREFIX}p0": "7", "why": "test"}
+    )
+    lake.append(PLAIN.name, rows("b"), summary={f"{MARK_PREFIX}p1": "3"})
+    lake.append(PLAIN.name, rows("c"), summary={f"{MARK_PREFIX}p1": "4"})
     summary = lake.describe(PLAIN.name).summary
-    assert {k: v for k, v in summary.items() if k.startswith(MARK)} == {
-        f"{MARK}p0": "7",
-        f"{MARK}p1": "4",
+    assert {k: v for k, v in summary.items() if k.startswith(MARK_PREFIX)} == {
+        f"{MARK_PREFIX}p0": "7",
+        f"{MARK_PREFIX}p1": "4",
     }
     assert "why" not in summary
     assert DIGEST not in summary
@@ -249,7 +251,7 @@ def of_key(key: str) -> Matcher:
 def test_erased_rows_were_never_there(lake: Lake, spec: TableSpec) -> None:
     """In no snapshot; snapshots keep ids, digests and marks, other rows what they hold."""
     lake.create(spec)
-    told = {MARK + "at": "7"}
+    told = {MARK_PREFIX + "at": "7"}
     snapshots = [
         lake.append(spec.name, rows("a", "me", "b", "me", None), digest="one", summary=told),
         lake.append(spec.name, rows("me", start=10), digest="two"),
@@ -263,7 +265,7 @@ def test_erased_rows_were_never_there(lake: Lake, spec: TableSpec) -> None:
         assert in_order(lake.scan(spec.name, snapshot=snapshot)) == in_order(kept)
     info = lake.describe(spec.name)
     assert (info.rows, info.snapshot, info.digests) == (5, snapshots[2], {"one", "two", "three"})
-    assert info.summary[MARK + "at"] == "7"
+    assert info.summary[MARK_PREFIX + "at"] == "7"
     assert lake.erase(spec.name, ["key"], of_key("me")).rows == 0
     lake.append(spec.name, rows("me", start=30), digest="four")
     assert lake.describe(spec.name).rows == lake.scan(spec.name).num_rows == 6

@@ -12,9 +12,16 @@ import pytest
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import Conflict, NotFound
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.lake import MARK, Condition, TableSpec
+from tondo.features.offline.lake import MARK_PREFIX, Condition, TableSpec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.upkeep import KeptLake, Retention, Rules, Verdict, judge, keep
+from tondo.features.offline.upkeep import (
+    MaintainedLake,
+    Retention,
+    RetentionPlan,
+    RetentionRules,
+    maintain_table,
+    plan_retention,
+)
 from tondo.features.testing import ManualClock
 
 SCHEMA = pa.schema([("key", pa.string()), ("n", pa.int64()), ("x", pa.float64())])
@@ -30,9 +37,9 @@ def clock() -> ManualClock:
 
 
 @pytest.fixture(params=["memory", "iceberg", pytest.param("servers", marks=pytest.mark.thorough)])
-def lake(request: pytest.FixtureRequest, tmp_path: Path, clock: ManualClock) -> KeptLake:
+def lake(request: pytest.FixtureRequest, tmp_path: Path, clock: ManualClock) -> MaintainedLake:
     """Each implementation in turn, with one empty table."""
-    made: dict[str, Callable[[], KeptLake]] = {
+    made: dict[str, Callable[[], MaintainedLake]] = {
         "memory": lambda: MemoryLake(clock),
         "iceberg": lambda: IcebergLake(tmp_path / "lake", clock),
         "servers": lambda: IcebergLake(request.getfixturevalue("place_on_servers"), clock),
@@ -49,17 +56,19 @@ def rows(*numbers: int) -> pa.Table:
     return pa.table({"key": keys, "n": list(numbers), "x": values}, schema=SCHEMA)
 
 
-def numbers(lake: KeptLake, snapshot: int | None = None) -> list[int]:
+def numbers(lake: MaintainedLake, snapshot: int | None = None) -> list[int]:
     """The numbers of a snapshot's rows."""
     return sorted(lake.scan(TABLE.name, columns=["n"], snapshot=snapshot)["n"].to_pylist())
 
 
-def let_go(lake: KeptLake, now: int, needed: tuple[int, ...] = ()) -> None:
+def let_go(lake: MaintainedLake, now: int, needed: tuple[int, ...] = ()) -> None:
     """Applies the retention rules as of a time."""
-    lake.retain(TABLE.name, judge(lake.history(TABLE.name), RETENTION, needed, now), now - DAY)
+    lake.retain(
+        TABLE.name, plan_retention(lake.history(TABLE.name), RETENTION, needed, now), now - DAY
+    )
 
 
-def test_a_table_is_found_as_it_was(lake: KeptLake, clock: ManualClock) -> None:
+def test_a_table_is_found_as_it_was(lake: MaintainedLake, clock: ManualClock) -> None:
     """At any moment the latest snapshot of then; before the first there was nothing."""
     assert lake.history(TABLE.name).as_of(clock.now()) == 0
     made = []
@@ -75,7 +84,7 @@ def test_a_table_is_found_as_it_was(lake: KeptLake, clock: ManualClock) -> None:
     assert history.as_of(START + 99 * DAY) == made[2]
 
 
-def test_the_last_snapshot_of_each_day_stays(lake: KeptLake, clock: ManualClock) -> None:
+def test_the_last_snapshot_of_each_day_stays(lake: MaintainedLake, clock: ManualClock) -> None:
     """Under a tag; the others go, and are then refused instead of guessed."""
     made = []
     for number in range(9):
@@ -100,7 +109,7 @@ def test_the_last_snapshot_of_each_day_stays(lake: KeptLake, clock: ManualClock)
         lake.scan(TABLE.name, snapshot=made[0])
 
 
-def test_days_go_when_their_time_has_come(lake: KeptLake, clock: ManualClock) -> None:
+def test_days_go_when_their_time_has_come(lake: MaintainedLake, clock: ManualClock) -> None:
     """Tags are removed with their snapshots; the latest snapshot always stays."""
     for number in range(4):
         lake.append(TABLE.name, rows(number))
@@ -116,7 +125,7 @@ def test_days_go_when_their_time_has_come(lake: KeptLake, clock: ManualClock) ->
     assert numbers(lake) == [0, 1, 2, 3]
 
 
-def test_what_somebody_needs_or_reads_stays(lake: KeptLake, clock: ManualClock) -> None:
+def test_what_somebody_needs_or_reads_stays(lake: MaintainedLake, clock: ManualClock) -> None:
     """Needed snapshots are kept for as long; one that is read, until it no longer is."""
     made = []
     for number in range(4):
@@ -132,29 +141,29 @@ def test_what_somebody_needs_or_reads_stays(lake: KeptLake, clock: ManualClock) 
     assert lake.history(TABLE.name).as_of(START) == made[0]
 
 
-def test_files_are_known_for_ever(lake: KeptLake, clock: ManualClock) -> None:
+def test_files_are_known_for_ever(lake: MaintainedLake, clock: ManualClock) -> None:
     """Digests of files and marks outlive their snapshots; ranges of a stream have their mark."""
-    lake.append(TABLE.name, rows(1), digest="sha256:1", summary={f"{MARK}p": "7"})
+    lake.append(TABLE.name, rows(1), digest="sha256:1", summary={f"{MARK_PREFIX}p": "7"})
     lake.append(TABLE.name, rows(2), digest="stream/0/0-7")
     lake.append(TABLE.name, rows(3))
     let_go(lake, START + 99 * DAY)
     info = lake.describe(TABLE.name)
     assert len(lake.history(TABLE.name).snapshots) == 1
-    assert (info.digests, info.summary[f"{MARK}p"]) == ({"sha256:1"}, "7")
+    assert (info.digests, info.summary[f"{MARK_PREFIX}p"]) == ({"sha256:1"}, "7")
     with pytest.raises(Conflict, match="sha256:1"):
         lake.append(TABLE.name, rows(1), digest="sha256:1")
 
 
-def test_rows_are_replaced_in_one_snapshot(lake: KeptLake) -> None:
+def test_rows_are_replaced_in_one_snapshot(lake: MaintainedLake) -> None:
     """Those that match go, others come; older snapshots keep theirs, nulls never match."""
-    first = lake.append(TABLE.name, rows(*range(12)), summary={f"{MARK}p": "7"})
+    first = lake.append(TABLE.name, rows(*range(12)), summary={f"{MARK_PREFIX}p": "7"})
     where = [Condition("n", ">=", 3), Condition("n", "<", 11)]
     done = lake.replace(TABLE.name, where, rows(5, 99), digest="sha256:9")
     assert done.removed == 8
     assert numbers(lake, done.snapshot) == numbers(lake) == [0, 1, 2, 5, 11, 99]
     assert numbers(lake, first) == list(range(12))
     info = lake.describe(TABLE.name)
-    assert (info.rows, info.digests, info.summary[f"{MARK}p"]) == (6, {"sha256:9"}, "7")
+    assert (info.rows, info.digests, info.summary[f"{MARK_PREFIX}p"]) == (6, {"sha256:9"}, "7")
     assert [s.kind for s in lake.history(TABLE.name).snapshots] == ["append", "replace"]
     assert lake.replace(TABLE.name, [Condition("x", ">=", -1.0)], []).removed == 2
     assert numbers(lake) == [0, 1, 5, 11]
@@ -165,7 +174,7 @@ def test_rows_are_replaced_in_one_snapshot(lake: KeptLake) -> None:
     assert numbers(lake) == [1]
 
 
-def test_compaction_changes_no_row(lake: KeptLake, clock: ManualClock) -> None:
+def test_compaction_changes_no_row(lake: MaintainedLake, clock: ManualClock) -> None:
     """Rows, digests and marks are what they were, now and in every older snapshot."""
     made = [
         lake.append(TABLE.name, rows(*range(5 * i, 5 * i + 5)), digest=f"sha256:{i}")
@@ -182,18 +191,18 @@ def test_compaction_changes_no_row(lake: KeptLake, clock: ManualClock) -> None:
     assert lake.describe(TABLE.name).rows == 40
 
 
-def test_old_rows_go_by_their_time(lake: KeptLake) -> None:
+def test_old_rows_go_by_their_time(lake: MaintainedLake) -> None:
     """A table may keep rows for a time only; the rule counts in whole days."""
     lake.append(TABLE.name, rows(1, 2, 3))
     now = 5 * DAY + HOUR
-    rules = Rules(RETENTION, DAY, event_time="n", rows=5 * DAY)
-    assert keep(lake, TABLE.name, rules, (), now, print).rows == 0
+    rules = RetentionRules(RETENTION, DAY, event_time="n", rows=5 * DAY)
+    assert maintain_table(lake, TABLE.name, rules, (), now, print).rows == 0
     assert numbers(lake) == [1, 2, 3]
-    assert keep(lake, TABLE.name, rules, (), now + DAY, print).rows == 3
+    assert maintain_table(lake, TABLE.name, rules, (), now + DAY, print).rows == 3
     assert numbers(lake) == []
 
 
-def test_upkeep_beside_writers_loses_nothing(lake: KeptLake, clock: ManualClock) -> None:
+def test_upkeep_beside_writers_loses_nothing(lake: MaintainedLake, clock: ManualClock) -> None:
     """While four append, others compact, replace and let go: all rows are there, once."""
 
     def append(number: int) -> None:
@@ -201,7 +210,9 @@ def test_upkeep_beside_writers_loses_nothing(lake: KeptLake, clock: ManualClock)
         lake.append(TABLE.name, rows(number, number + 1_000), digest=f"sha256:{number}")
 
     def upkeep(_: int) -> None:
-        looked = keep(lake, TABLE.name, Rules(RETENTION, DAY), (), clock.now() + 3 * DAY, print)
+        looked = maintain_table(
+            lake, TABLE.name, RetentionRules(RETENTION, DAY), (), clock.now() + 3 * DAY, print
+        )
         assert not looked.busy or "another process" in looked.busy
         lake.replace(TABLE.name, [Condition("n", ">=", 1_000)], [])
 
@@ -213,18 +224,18 @@ def test_upkeep_beside_writers_loses_nothing(lake: KeptLake, clock: ManualClock)
     assert len(lake.describe(TABLE.name).digests) == 16
 
 
-def test_tags_of_others_protect(lake: KeptLake, clock: ManualClock) -> None:
+def test_tags_of_others_protect(lake: MaintainedLake, clock: ManualClock) -> None:
     """A tag that is no day was set by somebody, and keeps its snapshot."""
     first = lake.append(TABLE.name, rows(1))
     lake.append(TABLE.name, rows(2))
-    lake.retain(TABLE.name, Verdict(tags={"audit": first}), 0)
-    verdict = judge(lake.history(TABLE.name), RETENTION, (), START + 99 * DAY)
+    lake.retain(TABLE.name, RetentionPlan(tags={"audit": first}), 0)
+    verdict = plan_retention(lake.history(TABLE.name), RETENTION, (), START + 99 * DAY)
     assert not verdict.gone
     assert "audit" not in verdict.untag
     assert lake.history(TABLE.name).snapshots[0].tags == ("audit",)
 
 
-def test_spans_cover_all_rows(lake: KeptLake) -> None:
+def test_spans_cover_all_rows(lake: MaintainedLake) -> None:
     """Whoever looks for a value finds out where it cannot be, without reading."""
     assert lake.spans(TABLE.name, "n") == []
     for number in range(3):

@@ -12,7 +12,7 @@ from tests.support.features.online_promises import OnlineStorePromises
 from tests.support.features.online_scripts import Script, run_beside, scripts
 from tondo.features.durations import SECOND
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Found, OnlineReads, OnlineStore, Version
+from tondo.features.online.store import EntityCells, OnlineReads, OnlineStore, Version
 from tondo.features.online.tiers import CachedReads, MemoryTier
 from tondo.features.testing import ManualClock
 
@@ -43,7 +43,7 @@ class PatientStore:
         """Through the caches."""
         return self._reads.versions(view)
 
-    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
         """Through the caches."""
         return [answer for answer in self._reads.read(entities, at) if answer is not None]
 

@@ -15,7 +15,7 @@ import pytest
 from tests.support.paths import ROOT
 from tondo.features.errors import DamagedData, NotFound, Unavailable
 from tondo.features.online.lmdb import CopiedStore, LmdbStore, share
-from tondo.features.online.store import Found, Head, Version
+from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.system.storage import folder_on_disk
 
 VIEW = "carrier@1a2b3c"
@@ -113,7 +113,7 @@ def said(running: subprocess.Popen[str], until: int) -> int:
     raise AssertionError("The process ended before.")
 
 
-def one(store: LmdbStore, key: bytes = b"a") -> Found:
+def one(store: LmdbStore, key: bytes = b"a") -> EntityCells:
     """What is known of one entity."""
     (found,) = store.read([(VIEW, key)], 9_000)
     return found
@@ -160,10 +160,10 @@ def test_cells_and_position_are_of_one_moment(root: Path) -> None:
 def test_a_new_head_is_seen_at_once(root: Path) -> None:
     """A reader that has the version open already sees the first write of another process."""
     store = LmdbStore(root)
-    assert one(store, b"key 3") == Found(FIRST, None, (None,), NEVER)
+    assert one(store, b"key 3") == EntityCells(FIRST, None, (None,), NEVER)
     with process(WRITES_HEADS, root, 2) as writer:
         assert writer.wait(60) == 0
-    assert one(store, b"key 3") == Found(FIRST, None, (b"1",), (Head(1, 1, 1),))
+    assert one(store, b"key 3") == EntityCells(FIRST, None, (b"1",), (Head(1, 1, 1),))
 
 
 @pytest.mark.thorough
@@ -213,7 +213,7 @@ def test_kill_while_a_tail_is_written(root: Path, written: int) -> None:
         writer.kill()
     with pytest.raises(NotFound):
         store.publish(SECOND)
-    assert one(store) == Found(FIRST, b"1", (None,), NEVER)
+    assert one(store) == EntityCells(FIRST, b"1", (None,), NEVER)
     store.write_tail(Version("other@1", 1, 0), [])
     assert names(root) == [".lmdb", ".tail", ".tail"]
 
@@ -248,7 +248,7 @@ def test_a_full_disk_leaves_nothing_half_written(root: Path) -> None:
     assert names(root) == [".head", ".lmdb", ".tail"]
     with pytest.raises(NotFound):
         store.publish(SECOND)
-    assert one(store) == Found(FIRST, b"1", (b"small",), (Head(2, 2, 2),))
+    assert one(store) == EntityCells(FIRST, b"1", (b"small",), (Head(2, 2, 2),))
 
 
 def test_a_full_head_says_so(tmp_path: Path) -> None:
@@ -259,7 +259,7 @@ def test_a_full_head_says_so(tmp_path: Path) -> None:
     store.write_head(FIRST, 0, [(b"a", b"before")], Head(1, 1, 1))
     with pytest.raises(Unavailable, match="full"):
         store.write_head(FIRST, 0, [(b"a", b"after"), (b"b", bytes(1 << 18))], Head(2, 2, 2))
-    assert one(store) == Found(FIRST, None, (b"before",), (Head(1, 1, 1),))
+    assert one(store) == EntityCells(FIRST, None, (b"before",), (Head(1, 1, 1),))
 
 
 def test_a_root_that_cannot_be_written(tmp_path: Path) -> None:
@@ -362,7 +362,7 @@ def test_a_tail_larger_than_the_first_map(root: Path, monkeypatch: pytest.Monkey
     assert [each.tail for each in found] == [cell for _, cell in cells]
 
 
-def test_a_copy_answers_without_the_disk_that_it_is_of(
+def test_copy_is_readable_without_the_source_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It follows when it is told to, keeps what it had if that fails, and leaves nothing behind."""

@@ -20,12 +20,12 @@ from tests.servers.iceberg import rest_catalog
 from tests.servers.storage import StorageServer
 from tests.support.ports import free_port
 from tondo.features.offline.iceberg import IcebergLake, catalogs
-from tondo.features.offline.iceberg.catalogs import catalog_called
+from tondo.features.offline.iceberg.catalogs import open_named_catalog
 from tondo.features.offline.iceberg.files import files_below, remove
 from tondo.features.offline.iceberg.publishing import Publisher
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.lake_place import LakePlace
-from tondo.features.offline.upkeep import Verdict
+from tondo.features.offline.lake_place import LakeLocation
+from tondo.features.offline.upkeep import RetentionPlan
 from tondo.features.system.clock import SystemClock
 
 PLAIN = TableSpec("lake.plain", pa.schema([("key", pa.string()), ("number", pa.int64())]))
@@ -73,7 +73,7 @@ class Published:
 
     def __init__(self, lake: IcebergLake, prefix: str) -> None:
         self.publisher: Publisher = lake.publisher("company", prefix)
-        self.catalog: Catalog = catalog_called("company")
+        self.catalog: Catalog = open_named_catalog("company")
         self._lake, self._name = lake, f"{prefix}{PLAIN.name}"
 
     def table(self) -> Table:
@@ -139,7 +139,7 @@ def test_a_catalog_follows_every_change(lake: IcebergLake, prefix: str) -> None:
     lake.erase(PLAIN.name, ["key"], lambda found: pc.equal(found["key"], "a"))
     published.follows()
     now = SystemClock().now()
-    lake.retain(PLAIN.name, Verdict(tags={"kept": second}, gone=frozenset({first})), now)
+    lake.retain(PLAIN.name, RetentionPlan(tags={"kept": second}, gone=frozenset({first})), now)
     published.follows()
     assert len(published.table().snapshots()) == 3
 
@@ -203,7 +203,7 @@ def test_copies_that_no_snapshot_needs_are_removed(lake: IcebergLake, prefix: st
     lake.erase(PLAIN.name, ["key"], lambda found: pc.equal(found["key"], "d"))
     assert lists(folder) <= lists(f"{lake.place.tables}/lake/plain")
     published.follows()
-    lake.retain(PLAIN.name, Verdict(gone=frozenset(first)), 0)
+    lake.retain(PLAIN.name, RetentionPlan(gone=frozenset(first)), 0)
     published.follows()
     assert lists(folder) == lists(f"{lake.place.tables}/lake/plain")
 
@@ -236,7 +236,7 @@ def test_what_others_add_there_goes_with_the_next_update(lake: IcebergLake, pref
 
 
 def test_a_catalog_that_is_away_is_not_asked_for_each_table(
-    place_on_servers: LakePlace, monkeypatch: pytest.MonkeyPatch, rest: str
+    place_on_servers: LakeLocation, monkeypatch: pytest.MonkeyPatch, rest: str
 ) -> None:
     """It catches up as soon as it is back."""
     lake = IcebergLake(place_on_servers)
@@ -260,7 +260,7 @@ def test_a_catalog_that_says_nothing_is_given_up(monkeypatch: pytest.MonkeyPatch
         address = f"http://127.0.0.1:{frozen.getsockname()[1]}"
         monkeypatch.setenv("PYICEBERG_CATALOG__COMPANY__URI", address)
         with pytest.raises(Timeout):
-            catalog_called("company")
+            open_named_catalog("company")
 
 
 def test_a_copied_lake_does_not_touch_the_original(

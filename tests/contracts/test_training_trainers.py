@@ -14,7 +14,7 @@ import pytest
 from tondo.training import dataset
 from tondo.training.dataset import Split, read_rows, write_split
 from tondo.training.kinds import KINDS
-from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package.answer import Answer
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import silent
@@ -120,7 +120,7 @@ def test_a_model_learns_and_is_served_as_trained(
     mixed = measured(Outcomes(rows.label, np.roll(scores, 1, axis=0), rows.group), job.answer)
     assert found is not None
     assert mixed is not None
-    assert found > mixed + 0.1 if job.metric in RISING else found < 0.8 * mixed
+    assert found > mixed + 0.1 if job.metric in HIGHER_IS_BETTER else found < 0.8 * mixed
 
 
 def test_the_same_job_gives_the_same_model(

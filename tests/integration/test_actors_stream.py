@@ -15,7 +15,7 @@ import ray
 from tests.support.features.pings import heads, ping, ping_view, published, undisturbed
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.data.service.online import get_online, materialize
 from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import Cluster, write_cluster
@@ -42,7 +42,7 @@ VERSION = Version(view_id(VIEW), 1, 0, 1, 0)
 def apply(platform: Platform, *definitions: Any) -> None:
     """Writes definitions into the catalog."""
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in definitions])
+        catalog.write([Put(resource_from_definition(one), 0) for one in definitions])
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from tests.support.app.backup import labels, shop
 from tests.support.app.erasure_fixtures import ERASE, before, platform
 from tests.support.app.erasure_world import KEY, held
 from tondo.app.backup.service.copying import read_digests
-from tondo.app.backup.service.stored import fetched
+from tondo.app.backup.service.stored import download_backup
 from tondo.app.installation.compose import Platform
 from tondo.features.system.storage import open_storage
 
@@ -86,7 +86,7 @@ def test_an_erasure_reaches_backups_on_a_storage(
     ]
     needed = set[str]()
     for backup in made:
-        with fetched(platform, backup, lambda *_: None) as folder:
+        with download_backup(platform, backup, lambda *_: None) as folder:
             assert held(folder, KEY) == []
             needed |= {*read_digests(folder).values()}
     assert {file.base_name for file in open_storage(bucket).at("files").found()} == needed

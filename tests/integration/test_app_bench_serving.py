@@ -10,8 +10,8 @@ import pytest
 
 from tondo.examples.bench.load import build_client
 from tondo.examples.bench.replica_load import flood, two_tiers
-from tondo.examples.bench.rows import by_format, with_entities, with_features
-from tondo.examples.bench.serving import sustained
+from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets
+from tondo.examples.bench.serving import measure_sustained_load
 from tondo.examples.bench.synthetic_features import flights_plan, request_rows
 from tondo.training.package import matrix_columns
 
@@ -25,7 +25,9 @@ def test_the_parts_of_the_benchmark_have_figures(tmp_path: Path) -> None:
     client = build_client(tmp_path)
     with two_tiers(tmp_path, 100) as tiers:
         replicas = psutil.Process().children(recursive=True)
-        held = sustained(client, tiers.first, {"replicas": replicas, "haproxy": []}, REQUESTS)
+        held = measure_sustained_load(
+            client, tiers.first, {"replicas": replicas, "haproxy": []}, REQUESTS
+        )
         assert (held["open_loop_requests"], held["open_loop_errors"]) == (REQUESTS, 0)
         assert held["open_loop_p99_ms"] >= held["open_loop_p95_ms"] > 0
         assert held["cpu_us_per_prediction"] == held["replicas_cpu_us_per_prediction"] > 0
@@ -34,8 +36,8 @@ def test_the_parts_of_the_benchmark_have_figures(tmp_path: Path) -> None:
         columns = [column.name for column in matrix_columns(plan)]
         infer = url.replace("/v1/", "/v2/").replace("/predict", "/infer")
         requests = [{"entities": row} for row in request_rows(plan, 10)]
-        targets = with_features(infer, "", columns, np.full((3, len(columns)), np.nan, np.float32))
-        rows = by_format(client, targets | with_entities(url, "", requests), replicas, 5)
+        targets = infer_targets(infer, "", columns, np.full((3, len(columns)), np.nan, np.float32))
+        rows = measure_formats(client, targets | predict_targets(url, "", requests), replicas, 5)
         assert rows.pop("rows_errors") == 0
         assert (len(rows), min(rows.values()) > 0) == (5, True)
 

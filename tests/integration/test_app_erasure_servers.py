@@ -13,7 +13,7 @@ from tests.servers.redis import RedisServer, redis_server
 from tests.support.app.erasure_world import DEFINITIONS, KEY, fill, held, joined, values_of
 from tests.support.app.installation import assert_eventually
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 
@@ -36,7 +36,7 @@ def filled(tondo: Tondo, folder: Path) -> Platform:
     """An installation by the variables that holds the key wherever it can be."""
     made = open_platform(None)
     with made.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in DEFINITIONS])
+        catalog.write([Put(resource_from_definition(one), 0) for one in DEFINITIONS])
     fill(made, tondo, folder)
     return made
 

@@ -11,7 +11,7 @@ import redis
 
 from tests.servers.redis import redis_server
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform
@@ -81,7 +81,7 @@ def test_pushed_events_stand_or_are_refused(environment: dict[str, str], tmp_pat
     """They go to the server too; one that is away is never taken for one that has them."""
     platform = Platform(load_settings(None, environment))
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(TAPS), 0)])
+        catalog.write([Put(resource_from_definition(TAPS), 0)])
     taps = [{"id": f"i{i}", "card": f"c{i % 5}", "at": "2026-01-01T00:00Z"} for i in range(40)]
     pushed = EventIntake(platform).push("taps", orjson.dumps(taps), False)["partitions"]
     assert sum(part["events"] for part in pushed) == 40

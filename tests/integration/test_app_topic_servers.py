@@ -15,11 +15,11 @@ from tests.support.features.memory_topic import AT, SOURCE
 from tondo.actors.online.feeding import Feeding
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
-from tondo.features.stream.kafka.connection import Access, Connection
-from tondo.features.stream.topics.conversion import Conversion
+from tondo.features.stream.kafka.connection import Access, KafkaConnection
+from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.reader import TopicReader
 from tondo.features.system.clock import SystemClock
 
@@ -62,9 +62,9 @@ class Orders:
         """Copies in the background, as a worker does."""
 
         def open_feed(source):
-            reader = TopicReader(Connection(self.servers, 5.0, Access()), self.name, self.name)
-            history = History(source, 0, self.lake, SystemClock())
-            return TopicFeed(self.log, 0, reader, Conversion(source, decoder(None)), history)
+            reader = TopicReader(KafkaConnection(self.servers, 5.0, Access()), self.name, self.name)
+            history = TopicHistory(source, 0, self.lake, SystemClock())
+            return TopicFeed(self.log, 0, reader, MessageConverter(source, decoder(None)), history)
 
         with closing(Feeding("orders", open_feed, SOURCE, lambda: None)) as feeding:
             yield feeding

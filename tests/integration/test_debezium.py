@@ -24,12 +24,12 @@ from tondo.features import sum as total
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
-from tondo.features.stream.kafka.connection import Access, Connection
+from tondo.features.stream.kafka.connection import Access, KafkaConnection
 from tondo.features.stream.screen import POSITIONS, PROBLEM
-from tondo.features.stream.topics.conversion import Conversion, Message
+from tondo.features.stream.topics.conversion import Message, MessageConverter
 from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.reader import TopicReader
 from tondo.features.system.clock import SystemClock
 
@@ -95,7 +95,7 @@ def shop(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactory) -> 
 
 def reader_of(servers: str, table: str) -> TopicReader:
     """A reader of a table's topic, once that exists."""
-    reader = TopicReader(Connection(servers, 30.0, Access()), f"shop.public.{table}", table)
+    reader = TopicReader(KafkaConnection(servers, 30.0, Access()), f"shop.public.{table}", table)
 
     def exists() -> bool:
         with suppress(NotFound, Unavailable):
@@ -109,8 +109,8 @@ def reader_of(servers: str, table: str) -> TopicReader:
 def run_feed(servers: str, folder: str) -> None:
     """Copies the orders to a log until the process is killed."""
     clock, reader = SystemClock(), reader_of(servers, "orders")
-    log, history = EmbeddedLog(Path(folder), 1, clock), History(SOURCE, 0, MemoryLake(), clock)
-    feed = TopicFeed(log, 0, reader, Conversion(SOURCE, decoder(None)), history)
+    log, history = EmbeddedLog(Path(folder), 1, clock), TopicHistory(SOURCE, 0, MemoryLake(), clock)
+    feed = TopicFeed(log, 0, reader, MessageConverter(SOURCE, decoder(None)), history)
     while True:
         with suppress(Unavailable):
             feed.step()

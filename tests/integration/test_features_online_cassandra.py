@@ -27,11 +27,11 @@ from tests.support.features.online_promises import (
 from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
-from tondo.features.online.cassandra.cells import Kept, new_tail
-from tondo.features.online.cassandra.ledger import Part
+from tondo.features.online.cassandra.cells import StoredPosition, new_tail
+from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.catalog import with_head
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.store import Found, Head, OnlineStore, Version
+from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 
@@ -128,7 +128,7 @@ def test_what_a_dead_writer_began_is_removed_a_day_later(database: Database) -> 
     """A writer that was killed leaves no cells for ever, and none that lives is disturbed."""
     clock = ManualClock()
     store = CassandraStore(emptied(database), clock=clock, grace_s=1)
-    dead = Part(1, new_tail(clock.now()), clock.now())
+    dead = VersionPart(1, new_tail(clock.now()), clock.now())
     store._ledgers.change(VIEW, lambda ledger: ledger.with_new_tail(dead))
     store._parts.fill_tail(VIEW, dead, [(b"%d" % i, b"cell") for i in range(100)])
     clock.advance(23 * 3_600 * SECOND_US)
@@ -155,8 +155,8 @@ def test_a_cell_is_read_with_the_position_that_it_is_right_for(database: Databas
     published(store, FIRST)
     store.write_head(FIRST, 0, [(b"a", b"a5"), (b"b", b"b5")], Head(5, 5, 5))
     name = store._head(FIRST, 0, 1)
-    ahead = store._positions.now(VIEW, name).followed_by(Head(9, 9, 9))
-    store._parts.fill_head(VIEW, Part(1, name, 0), {b"a": b"a9"}, ahead)
+    ahead = store._positions.now(VIEW, name).advance_to(Head(9, 9, 9))
+    store._parts.fill_head(VIEW, VersionPart(1, name, 0), {b"a": b"a9"}, ahead)
     for reader in (store, CassandraStore(database, clock=SystemClock())):
         a, b = reader.read([(VIEW, b"a"), (VIEW, b"b")], 9_000)
         assert (a.heads[0], a.positions[0]) == (b"a9", Head(9, 9, 9))
@@ -176,7 +176,7 @@ def test_another_process_sees_heads_and_versions(database: Database) -> None:
     clock = ManualClock()
     store = CassandraStore(emptied(database), clock=clock)
     other = CassandraStore(database, clock=clock, life_s=1)
-    assert one(other) == Found()
+    assert one(other) == EntityCells()
     published(store, FIRST)
     clock.advance(SECOND_US)
     assert one(other).version == FIRST
@@ -195,7 +195,7 @@ def test_readers_see_one_moment_while_a_head_moves(database: Database) -> None:
     never_goes_back(owners, CassandraStore(database, clock=SystemClock(), life_s=0.01), [b"a"])
 
 
-def test_publishers_beside_each_other_lose_nothing(database: Database) -> None:
+def test_concurrent_publishers_lose_nothing(database: Database) -> None:
     """Eight processes that each write and publish versions of one view: every one is there."""
     emptied(database)
 
@@ -248,7 +248,7 @@ def test_a_cell_that_is_too_large_is_refused_whole(database: Database) -> None:
     assert one(store).tail == b"tail 1"
 
 
-def test_an_offset_has_a_limit_that_is_told(database: Database) -> None:
+def test_out_of_range_offset_is_rejected(database: Database) -> None:
     """An offset that no timestamp can hold is refused, the greatest that can is kept."""
     store = CassandraStore(emptied(database), clock=SystemClock())
     published(store, FIRST)
@@ -266,7 +266,7 @@ def test_a_partition_that_was_silent_for_long_goes_on(database: Database) -> Non
     store._ledgers.change(
         VIEW, lambda now: replace(now, entries=with_head(now.entries, FIRST, 0, name))
     )
-    store._positions.write(name, Kept(Head(5, 5, 1_000), 65_535))
+    store._positions.write(name, StoredPosition(Head(5, 5, 1_000), 65_535))
     for through in (2_000, 3_000):
         store.write_head(FIRST, 0, [], Head(5, 5, through))
         assert one(CassandraStore(database, clock=SystemClock())).positions[0].through == through
@@ -318,7 +318,7 @@ def test_the_commands_use_it_by_settings(cassandra: CassandraNode, tmp_path: Pat
     assert online_finding(platform) == ("ok", "writes to cassandra")
 
 
-def test_a_wrong_address_data_centre_and_keyspace_are_told(
+def test_invalid_connection_settings_are_reported(
     cassandra: CassandraNode, database: Database, tmp_path: Path
 ) -> None:
     """Nobody there, a data centre without nodes, a wrong name: an error with a hint, soon."""
@@ -366,7 +366,7 @@ def test_what_is_erased_leaves_the_disk(cassandra: CassandraNode) -> None:
         store.write_tail(SECOND, [(b"b", secret), (secret, b"x"), (b"c", b"kept")])
         store.publish(SECOND)
         store.write_head(SECOND, 0, [(secret, b"head"), (b"c", b"head")], Head(1, 1, 1))
-        dead = Part(3, new_tail(1), 1)
+        dead = VersionPart(3, new_tail(1), 1)
         store._ledgers.change(VIEW, lambda ledger: ledger.with_new_tail(dead))
         store._parts.fill_tail(VIEW, dead, [(secret, b"cell")])
         cassandra.tool("flush", "erased")

@@ -30,7 +30,7 @@ from tests.support.features.online_load import (
 from tests.support.features.online_promises import VIEW
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
-from tondo.features.online.cassandra.connection import answers
+from tondo.features.online.cassandra.connection import translate_errors
 from tondo.features.online.store import Head
 from tondo.features.system.clock import SystemClock
 
@@ -126,7 +126,7 @@ def test_a_node_that_lacks_the_tables_is_waited_for(nodes: list[CassandraNode]) 
 
 def quorum_of_old_table(store: CassandraStore) -> None:
     """Asks for a table that every node has always known: whether enough of them see each other."""
-    with answers():
+    with translate_errors():
         list(
             store._parts._database.session.execute(
                 "SELECT * FROM system_distributed.view_build_status"

@@ -38,9 +38,9 @@ from tests.support.features.online_scripts import VIEWS, Script, run_beside, scr
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
-from tondo.features.online.redis.heads import Heads
-from tondo.features.online.redis.versions import PORTION, Portion
-from tondo.features.online.store import Found, Head, OnlineStore, Version
+from tondo.features.online.redis.heads import RedisHeadWriter
+from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
+from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
 
 pytestmark = pytest.mark.redis
 
@@ -65,7 +65,7 @@ def opened(
     server: RedisServer,
     prefix: str = "one",
     deadline_s: float = 10.0,
-    portion: Portion = PORTION,
+    portion: BatchLimits = BATCH_LIMITS,
 ) -> RedisStore:
     """A store with connections of its own."""
     client = connect(RedisOptions(server.url, deadline_s))
@@ -87,8 +87,10 @@ class TestRedis(OnlineStorePromises):
     """The promises of every store."""
 
 
-@given(script=scripts, portion=st.sampled_from([PORTION, Portion(cells=1)]))
-def test_two_stores_one_behaviour(server: RedisServer, script: Script, portion: Portion) -> None:
+@given(script=scripts, portion=st.sampled_from([BATCH_LIMITS, BatchLimits(cells=1)]))
+def test_two_stores_one_behaviour(
+    server: RedisServer, script: Script, portion: BatchLimits
+) -> None:
     """Same answers and errors as in memory; a second store of the same Redis answers the same."""
     prefix, model = next(_prefixes), MemoryStore()
     run_beside(script, model, opened(server, prefix, portion=portion), opened(server, prefix))
@@ -149,11 +151,11 @@ def test_what_is_erased_leaves_the_disk(own: RedisServer, tmp_path: Path) -> Non
     wait_for(lambda: not on_disk(tmp_path))
     again = opened(own)
     assert one(again, b"c").heads == (b"head", None)
-    assert one(again, SECRET) == Found(SECOND, None, (None, None), one(again, b"c").positions)
+    assert one(again, SECRET) == EntityCells(SECOND, None, (None, None), one(again, b"c").positions)
     assert {key.split(b":")[1] for key in raw(own).keys("*")} == {b"head", b"tail", b"versions"}
 
 
-def test_a_server_that_may_not_forget_is_told(own: RedisServer) -> None:
+def test_erasure_fails_if_redis_cannot_rewrite_its_files(own: RedisServer) -> None:
     """Where files cannot be written anew the erasure fails, and says why."""
     store = opened(own)
     published(store, FIRST)
@@ -181,7 +183,7 @@ def test_an_unfinished_tail_goes_away_by_itself(own: RedisServer) -> None:
 
 def test_everything_acknowledged_survives_kill_9(own: RedisServer) -> None:
     """Killed in the middle of a flush and started again, Redis has every acknowledged one whole."""
-    assert len(keeps_what_it_acknowledged(own, opened(own, portion=Portion(cells=20)))) == 1
+    assert len(keeps_what_it_acknowledged(own, opened(own, portion=BatchLimits(cells=20)))) == 1
 
 
 def test_a_silent_redis_is_unavailable_within_the_deadline(own: RedisServer) -> None:
@@ -236,7 +238,7 @@ def test_a_lost_version_is_damage_and_not_absence(own: RedisServer) -> None:
     with pytest.raises(DamagedData):
         one(store, b"never seen", view="other@1")
     client.flushall()
-    assert one(store) == Found()
+    assert one(store) == EntityCells()
 
 
 def test_a_redis_that_went_back_is_noticed(own: RedisServer) -> None:
@@ -296,7 +298,7 @@ def test_large_cells_move_in_small_steps(own: RedisServer) -> None:
 
 def test_a_writer_that_dies_in_a_large_flush_leaves_a_whole_head(own: RedisServer) -> None:
     """Before its last step nothing of the flush is read, then all; the next write tidies up."""
-    by_portions = Portion(cells=1)
+    by_portions = BatchLimits(cells=1)
     store = opened(own, portion=by_portions)
     published(store, FIRST)
     old, new = ([(key, word) for key in (b"a", b"b")] for word in (b"old", b"new"))
@@ -304,7 +306,7 @@ def test_a_writer_that_dies_in_a_large_flush_leaves_a_whole_head(own: RedisServe
     for step, expected in (("_cover", b"old"), ("_copied", b"new")):
         dying = opened(own, portion=by_portions)
         with (
-            patch.object(Heads, step, side_effect=KeyboardInterrupt),
+            patch.object(RedisHeadWriter, step, side_effect=KeyboardInterrupt),
             patch.object(redis.Redis, "unlink"),
             pytest.raises(KeyboardInterrupt),
         ):
@@ -317,15 +319,15 @@ def test_a_writer_that_dies_in_a_large_flush_leaves_a_whole_head(own: RedisServe
     assert len(raw(own).keys("*:head:*")) == 1
 
 
-@pytest.mark.parametrize("portion", [PORTION, Portion(cells=1)])
-def test_two_owners_cannot_roll_a_head_back(server: RedisServer, portion: Portion) -> None:
+@pytest.mark.parametrize("portion", [BATCH_LIMITS, BatchLimits(cells=1)])
+def test_two_owners_cannot_roll_a_head_back(server: RedisServer, portion: BatchLimits) -> None:
     """Writers of one head in any order: what was read last has the greatest offset so far."""
     prefix = next(_prefixes)
     owners = [opened(server, prefix, portion=portion) for _ in range(3)]
     never_goes_back(owners, opened(server, prefix), [b"a", b"b"])
 
 
-def test_a_guarded_redis_lets_its_users_in(tmp_path: Path) -> None:
+def test_connects_with_tls_and_password(tmp_path: Path) -> None:
     """With TLS and a user's password, as managed ones demand; else the error says what to set."""
     guarded = GuardedRedis(tmp_path)
     secret, wrong = str(guarded.password_file), tmp_path / "wrong"

@@ -31,7 +31,7 @@ from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, Doorkeeper, FixedKeys, Limits
+from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator, Limits
 
 NAMESPACE = "gateway-test"
 
@@ -61,7 +61,7 @@ def build(url: str, replica: str) -> GatewayApp:
         },
     }
     keys = FixedKeys({KEY: Caller("k", "p"), "limited": limited, **paying})
-    parts = GatewayParts(replica, Doorkeeper(keys, clock), RayLedger(find_ledger(NAMESPACE)))
+    parts = GatewayParts(replica, KeyAuthenticator(keys, clock), RayLedger(find_ledger(NAMESPACE)))
     return open_gateway(read_config(config), parts)
 
 

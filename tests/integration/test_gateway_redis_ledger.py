@@ -16,8 +16,8 @@ from tests.support.genai_gateway.ledger import World
 from tondo.genai_gateway.clock import SECOND, Clock, ManualClock, SystemClock
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.money.allowance import Allowance
-from tondo.genai_gateway.money.ledger import Ask, Balance, Batch, Grant, Meter
-from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
+from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Meter
+from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 
 pytestmark = pytest.mark.redis
@@ -38,9 +38,9 @@ class Both:
 
     def __init__(self, clock: Clock, url: str) -> None:
         self.sqlite = SqliteLedger(clock)
-        self.redis = RedisLedger(RedisPlace(url, next(_prefixes)), clock)
+        self.redis = RedisLedger(RedisLedgerConfig(url, next(_prefixes)), clock)
 
-    async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
+    async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         """The same grants from both."""
         granted = await self.redis.grant(replica, asks)
         assert granted == await self.sqlite.grant(replica, asks)
@@ -80,7 +80,7 @@ def test_the_books_outlive_the_server(tmp_path: Path) -> None:
 
     async def run(own: RedisServer) -> None:
         clock = ManualClock()
-        ledger = RedisLedger(RedisPlace(own.url), clock)
+        ledger = RedisLedger(RedisLedgerConfig(own.url), clock)
         replica = Allowance(ledger, "r", clock)
         reservation = await replica.reserve("q", {BUDGET: 9 * 10**15 + 1})
         replica.settle(reservation, {"usd": 9 * 10**15 + 1, "tokens": 0, "requests": 1})
@@ -103,7 +103,7 @@ def test_time_is_the_servers_own(server: RedisServer) -> None:
     """Without a clock all nodes go by Redis's: a replica that just reported is not given up."""
 
     async def run() -> list[Balance]:
-        ledger = RedisLedger(RedisPlace(server.url, next(_prefixes)))
+        ledger = RedisLedger(RedisLedgerConfig(server.url, next(_prefixes)))
         late = ManualClock(4_000_000_000 * SECOND)
         for clock in (ManualClock(), late):
             replica = Allowance(ledger, f"r{clock.time}", clock)
@@ -123,7 +123,7 @@ def test_a_platform_with_redis_keeps_its_books_there(
     """No setting of its own: `spend` shows what Redis says, and says so when Redis is gone."""
 
     async def spend(url: str) -> None:
-        ledger = RedisLedger(RedisPlace(url))
+        ledger = RedisLedger(RedisLedgerConfig(url))
         await Allowance(ledger, "r", SystemClock()).reserve("q", {Meter("key k", "usd", 10**9): 5})
         await ledger.close()
 

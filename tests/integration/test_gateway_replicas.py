@@ -30,7 +30,7 @@ from tests.support.genai_gateway.gateway_world import (
 from tests.support.ports import free_ports
 from tondo.features.system.ray_internals import with_rules
 from tondo.genai_gateway.clock import ManualClock, SystemClock
-from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
+from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 from tondo.genai_gateway.money.sqlite import LEASE
 from tondo.serving.environment import serve_environment
 
@@ -75,7 +75,9 @@ class Served:
 
     async def settled(self, later_us: int = 0) -> int:
         """What is booked, or will be when so much time has passed without a word from anybody."""
-        ledger = RedisLedger(RedisPlace(self.redis), ManualClock(SystemClock().now() + later_us))
+        ledger = RedisLedger(
+            RedisLedgerConfig(self.redis), ManualClock(SystemClock().now() + later_us)
+        )
         balances = await ledger.balances()
         await ledger.close()
         return sum(each.settled for each in balances if each.unit == "usd")

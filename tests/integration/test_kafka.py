@@ -27,9 +27,9 @@ from tests.support.app.installation import assert_eventually
 from tondo.app.installation.compose import kafka_log
 from tondo.app.installation.settings import load_settings
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
-from tondo.features.stream.frames import framed, new_append
+from tondo.features.stream.frames import encode_frames, new_append_id
 from tondo.features.stream.kafka import KafkaLog
-from tondo.features.stream.kafka.erasure import Erasure
+from tondo.features.stream.kafka.erasure import TopicErasure
 from tondo.features.stream.log import EventLog
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
@@ -65,7 +65,7 @@ def open_log(kafka: KafkaServer) -> OpenLog:
 @pytest.fixture
 def copying() -> tuple[type, str]:
     """Copies events to another topic."""
-    return Erasure, "_copy"
+    return TopicErasure, "_copy"
 
 
 def threads() -> int:
@@ -338,7 +338,7 @@ def test_what_others_write_is_damage(own: KafkaLog, kafka: KafkaServer, name: st
 
 def test_a_copy_of_an_event_is_damage(own: KafkaLog, kafka: KafkaServer, name: str) -> None:
     """An event that stands where another one should."""
-    (frame, row) = framed([(b'{"number":3}', False)], 3, promises.START, new_append())[0]
+    (frame, row) = encode_frames([(b'{"number":3}', False)], 3, promises.START, new_append_id())[0]
     written_by_another(kafka, name, frame, row)
     with closing(KafkaLog(kafka.servers, name, 1, ManualClock())) as new:
         for log in (own, new):

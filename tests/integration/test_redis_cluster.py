@@ -28,11 +28,11 @@ from tondo.features.online.redis import (
 )
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.redis import RedisLog
-from tondo.features.stream.redis.servers import Servers
+from tondo.features.stream.redis.servers import RedisServers
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.errors import GatewayError
-from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
+from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 
 __all__ = ["clock", "log"]
 pytestmark = pytest.mark.redis
@@ -147,9 +147,9 @@ def test_a_replica_takes_over_from_a_silent_primary(tmp_path: Path) -> None:
         with closing(RedisLog(own.url, "log", 1, SystemClock(), replicas=1)) as safe:
             safe.append(0, numbered(1))
         log = stack.enter_context(closing(RedisLog(own.url, "log", 1, SystemClock(), timeout_s=2)))
-        servers = stack.enter_context(closing(Servers(own.url, 2, None)))
+        servers = stack.enter_context(closing(RedisServers(own.url, 2, None)))
         run = stack.enter_context(asyncio.Runner()).run
-        ledger = RedisLedger(RedisPlace(primary.url, prefix, deadline_s=1.0))
+        ledger = RedisLedger(RedisLedgerConfig(primary.url, prefix, deadline_s=1.0))
         stack.callback(lambda: run(ledger.close()))
         assert run(ledger.balances()) == []
         primary.process.freeze()

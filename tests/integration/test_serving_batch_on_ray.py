@@ -12,7 +12,7 @@ import pytest
 from tests.support.app.batch_predictions import platform, spine, version
 from tests.support.training.learnable_flights import flights_library, flights_plan
 from tondo.app.data.service import large_work
-from tondo.app.data.service.ingest import put_in
+from tondo.app.data.service.ingest import ingest_source
 from tondo.app.data.service.retrieval import JoinOptions, join
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
@@ -60,7 +60,9 @@ def test_a_cluster_does_what_one_process_does(
     (tmp_path / "exchange" / UUID(int=0).hex).mkdir(parents=True)
     for ours, theirs in zip(here, made("there"), strict=True):
         assert pq.read_table(theirs).equals(pq.read_table(ours))
-    done = put_in(platform, flights_library(), "landings", [landings], again=True, advance=advance)
+    done = ingest_source(
+        platform, flights_library(), "landings", [landings], again=True, advance=advance
+    )
     assert done["rows"] == 4
     stages = {"ingest:landings stage", "join:late join bucket", "predictions predict"}
     assert stages <= {*told}, "Ray Data did it"

@@ -19,11 +19,11 @@ from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.online_commands import installation
 from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
-from tondo.app.catalog.resources import make, of_definition
+from tondo.app.catalog.resources import make, resource_from_definition
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.control.plan import plan as plan_of
 from tondo.app.data.service.online import materialize
-from tondo.app.data.service.outage_snapshots import is_due, take
+from tondo.app.data.service.outage_snapshots import is_due, take_snapshots
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.installation.compose import Platform
 from tondo.features import FeatureService
@@ -129,7 +129,7 @@ def test_predictions_come_whatever_fails(
     fail(proxy, served, (2, 4))
     _deploy(platform)
     assert is_due(platform, LIBRARY)
-    assert [each["keys"] for each in take(platform, LIBRARY, nothing)] == [2]
+    assert [each["keys"] for each in take_snapshots(platform, LIBRARY, nothing)] == [2]
     assert not is_due(platform, LIBRARY)
     fail(proxy, served, (3, 3), FAULTS[:1])
     redis.process.kill()
@@ -164,7 +164,7 @@ def test_predictions_come_whatever_happens_to_cassandra(
 
 def _deploy(platform: Platform) -> None:
     """The catalog has a model of tier 1."""
-    resources = [of_definition(each) for each in (PAIR, SOURCE, VIEW, SERVICE)]
+    resources = [resource_from_definition(each) for each in (PAIR, SOURCE, VIEW, SERVICE)]
     resources.append(make("Project", "shop", {"tier": 1}))
     resources.append(make("ModelFamily", "shop.vital", {"service": "vital"}))
     resources.append(make("Deployment", "vital", {"family": "shop.vital"}, project="shop"))

@@ -28,12 +28,12 @@ from tondo.features import Source
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
-from tondo.features.stream.kafka.connection import Access, Connection
+from tondo.features.stream.kafka.connection import Access, KafkaConnection
 from tondo.features.stream.screen import POSITIONS
-from tondo.features.stream.topics.conversion import Conversion
+from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.decoding import Registry, decoder
 from tondo.features.stream.topics.feed import TopicFeed
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.reader import TopicReader
 from tondo.features.system.clock import SystemClock
 
@@ -67,10 +67,10 @@ def copying(
     """A feed; the function copies what there is, and returns all rows that the log has."""
     name = str(source.topic).rpartition("/")[2]
     log = EmbeddedLog(folder, 1, SystemClock())
-    reader = TopicReader(Connection(kafka.servers, 30.0, Access()), name, f"{name}.tests")
+    reader = TopicReader(KafkaConnection(kafka.servers, 30.0, Access()), name, f"{name}.tests")
     decode = decoder(Registry(registry, None, 5.0) if registry else None)
-    history = History(source, 0, lake or MemoryLake(), SystemClock())
-    with closing(TopicFeed(log, 0, reader, Conversion(source, decode), history)) as feed:
+    history = TopicHistory(source, 0, lake or MemoryLake(), SystemClock())
+    with closing(TopicFeed(log, 0, reader, MessageConverter(source, decode), history)) as feed:
 
         def rows() -> list[dict[str, Any]]:
             feed.step()

@@ -17,7 +17,7 @@ import ray
 from tests.support.app.installation import wait_until
 from tests.support.training.killed_search import made_job
 from tests.support.training.killed_training import KilledTraining, attempts_of
-from tondo.features.system.compute_time import counted
+from tondo.features.system.compute_time import total_worker_time
 from tondo.features.system.ray_internals import is_draining, lean_trainer
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray import RayTrainer
@@ -129,11 +129,14 @@ def test_workers_share_the_rows(
 
     Eight CPUs have room for two workers with three each.
     """
-    job, before = replace(job, parameters=parameters, rounds=12, report_every=6), counted()
+    job, before = (
+        replace(job, parameters=parameters, rounds=12, report_every=6),
+        total_worker_time(),
+    )
     shared, local = RayTrainer(tmp_path, **trainer).fit(job, silent), alone().fit(job, silent)
     assert shared.model != local.model
     assert shared.curve["auc"][-1] == pytest.approx(local.curve["auc"][-1], abs=0.03)
-    assert counted().cpu > before.cpu
+    assert total_worker_time().cpu > before.cpu
 
 
 @pytest.mark.thorough

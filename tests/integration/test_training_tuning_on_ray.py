@@ -11,12 +11,12 @@ from ray.tune import PlacementGroupFactory
 from tests.support.training.killed_search import made_job
 from tests.support.training.tuning import assert_can_be_trained_again
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.compute_time import counted
+from tondo.features.system.compute_time import total_worker_time
 from tondo.training.progress import silent
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, Workers, search
-from tondo.training.tuning.search import Plan
+from tondo.training.tuning.search import SearchPlan
 from tondo.training.tuning.space import read_space
 from tondo.training.tuning.trial import Trials
 
@@ -27,7 +27,7 @@ def searched(job: TrainingJob, folder: Path, workers: Workers | None, **plan: An
     """A search of which some trials fail."""
     space, _ = read_space({"max_depth": "1..4", "grow_policy": "depthwise,sideways"})
     ports = Ports(LocalTrainer(), SystemClock(), silent, lambda seconds: workers)
-    return search(Plan(space, job.metric, **plan), job, folder, ports)
+    return search(SearchPlan(space, job.metric, **plan), job, folder, ports)
 
 
 def states_of(trials: Trials) -> list[str]:
@@ -37,10 +37,10 @@ def states_of(trials: Trials) -> list[str]:
 
 def test_trials_on_a_cluster_are_those_of_one_process(tmp_path: Path) -> None:
     """Several at a time, on nodes with disks of their own, and some that fail."""
-    job, before = made_job(tmp_path), counted()
+    job, before = made_job(tmp_path), total_worker_time()
     workers = Workers(PlacementGroupFactory([{"CPU": 1}]), own_disks=True)
     spread = searched(job, tmp_path / "spread", workers, trials=6, method="random")
-    assert counted().cpu > before.cpu
+    assert total_worker_time().cpu > before.cpu
     alone = searched(job, tmp_path / "alone", None, trials=6, method="random")
     assert states_of(spread) == states_of(alone)
     assert {trial.state for trial in spread.values()} == {"done", "failed"}

@@ -7,12 +7,12 @@ import pytest
 from scipy import stats
 
 from tondo.app.experiments.policy.statistics import (
-    adjusted,
+    apply_cuped,
     difference,
+    half_width,
     mixture_for,
     p_values,
     paired_difference,
-    reach,
     sample_ratio,
     shared_alpha,
     unit_means,
@@ -36,7 +36,7 @@ def test_looking_all_the_time_raises_few_false_alarms(metric: str) -> None:
 def test_an_interval_and_its_p_value_agree() -> None:
     """Zero is outside the interval exactly when the p-value is below alpha."""
     score, units = np.meshgrid(np.linspace(0, 6, 400), np.array([10.0, 200, 10_000, 1e7]))
-    outside = score > reach(units, MIXTURE, ALPHA)
+    outside = score > half_width(units, MIXTURE, ALPHA)
     assert (outside == (p_values(score, units, MIXTURE) < ALPHA)).all()
     assert outside.any()
     assert not outside.all()
@@ -50,8 +50,8 @@ def test_a_huge_difference_has_no_chance() -> None:
 def test_intervals_are_narrowest_at_the_chosen_size() -> None:
     """Another mixture gives a wider interval after that many units."""
     units = np.array(10_000.0)
-    others = [float(reach(units, MIXTURE * factor, ALPHA)) for factor in (0.5, 0.9, 1.1, 2)]
-    assert float(reach(units, MIXTURE, ALPHA)) < min(others)
+    others = [float(half_width(units, MIXTURE * factor, ALPHA)) for factor in (0.5, 0.9, 1.1, 2)]
+    assert float(half_width(units, MIXTURE, ALPHA)) < min(others)
 
 
 def test_the_sample_ratio_is_pearsons_test() -> None:
@@ -87,7 +87,7 @@ def test_what_was_known_before_narrows_the_interval() -> None:
     control, treated = before + random.normal(size=before.shape)
     treated += 0.2
     plain = difference(control, treated)
-    better = difference(*adjusted(control, treated, (before[0], before[1])))
+    better = difference(*apply_cuped(control, treated, (before[0], before[1])))
     assert better.error < plain.error / 2
     assert better.difference == pytest.approx(0.2, abs=4 * better.error)
     assert better.p_value(MIXTURE) < 0.001 < plain.p_value(MIXTURE)
@@ -97,7 +97,7 @@ def test_what_was_known_before_narrows_the_interval() -> None:
 def test_unknown_earlier_values_change_nothing() -> None:
     """Units that are new have no earlier value, and keep theirs."""
     control, treated, new = np.arange(4.0), np.arange(4.0) + 1, np.full(4, np.nan)
-    assert [arm.tolist() for arm in adjusted(control, treated, (new, new))] == [
+    assert [arm.tolist() for arm in apply_cuped(control, treated, (new, new))] == [
         control.tolist(),
         treated.tolist(),
     ]

@@ -39,7 +39,7 @@ from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.batch.shares import shares
+from tondo.features.batch.shares import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.lake import source_table
@@ -185,7 +185,7 @@ def check_partials(events: pa.Table, store: MemoryStore) -> None:
         until = max(row["known"] for row in mine) + 1
         mine.sort(key=lambda row: row["id"])
         state = EntityState(algebra.slots)
-        shares(algebra, events_table(SOURCE, mine)).add_to({key_bytes([key]) or b"": state})
+        tile_updates(algebra, events_table(SOURCE, mine)).add_to({key_bytes([key]) or b"": state})
         state.settle(until)
         assert found.heads[0] == state.pack_head(), key
         looked_at += 1

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from tests.support.features.history import REQUESTS, Event, History, histories, logged, same
 from tondo.features.online import Served
-from tondo.features.online.behind import Pieces
-from tondo.features.online.consistency import ConsistencyReport, check_in_pieces
+from tondo.features.online.behind import ChunkReader
+from tondo.features.online.consistency import ConsistencyReport, check_in_chunks
 from tondo.features.online.reader import FeatureReader
 from tondo.features.testing import ManualClock
 
@@ -33,14 +33,14 @@ def report(history: History, asked: Asked, most: int = 1 << 30) -> ConsistencyRe
     """Checks what was served against the whole lake, ``most`` events at a time."""
     plan = history.plan
 
-    def pieces(table: str) -> Pieces:
+    def pieces(table: str) -> ChunkReader:
         return lambda columns: (
             history.lake.scan(table, columns=columns).slice(start, most)
             for start in range(0, max(1, history.lake.describe(table).rows), most)
         )
 
     sources = {view.view.source.name: pieces(view.view.source.table) for view in plan.views}
-    return check_in_pieces(plan, sources, logged(plan, *map(list, zip(*asked, strict=True))))
+    return check_in_chunks(plan, sources, logged(plan, *map(list, zip(*asked, strict=True))))
 
 
 def played(history: History, steps: Sequence[Any]) -> Asked:

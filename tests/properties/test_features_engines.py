@@ -31,7 +31,7 @@ from tondo.features import (
 from tondo.features.algebra.finishing import GroupReader
 from tondo.features.algebra.state import EntityState, OpenCell
 from tondo.features.algebra.values import aggregate
-from tondo.features.algebra.view import ViewAlgebra, counting
+from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
@@ -92,7 +92,7 @@ def test_tail_and_head_give_what_the_oracle_gives(
     made = view(**options)
     plan = ViewPlan.of("v", made, ("a", "b"), tuple(made.features))
     algebra = ViewAlgebra(made)
-    kept = counting(events_table(made.source, rows), made.source)
+    kept = valid_events(events_table(made.source, rows), made.source)
     mine = sorted((r for r in algebra.rows(kept) if r.key == KEY), key=lambda r: r.order[1])
     tail = state_of(algebra, [row for row in mine if row.order[1] < cut])
     tail.settle(cut)
@@ -149,7 +149,7 @@ def test_the_same_events_in_any_order_have_the_same_bytes(
     """Neither the order of events nor where they were split shows in a packed cell."""
     made = view(**options)
     algebra = ViewAlgebra(made)
-    kept = counting(events_table(made.source, rows), made.source)
+    kept = valid_events(events_table(made.source, rows), made.source)
     mine = [row for row in algebra.rows(kept) if row.key == KEY]
     ordered = state_of(algebra, mine)
     shuffled.shuffle(mine)

@@ -9,8 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.algebra.bytes import Reader, Writer
-from tondo.features.algebra.hyperloglog import RANKS, REGISTERS, HyperLogLog, estimates, place_of
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.hyperloglog import (
+    RANKS,
+    REGISTERS,
+    HyperLogLog,
+    estimates,
+    register_and_rank,
+)
 from tondo.features.algebra.kinds import Partial
 from tondo.features.errors import DamagedData
 
@@ -31,14 +37,14 @@ def of_numbers(numbers: range) -> Partial:
     """A partial of whole numbers, put together from a thousand at a time."""
     registers = np.zeros(REGISTERS, dtype=np.uint8)
     for number in numbers:
-        register, rank = place_of(number)
+        register, rank = register_and_rank(number)
         registers[register] = max(registers[register], rank)
-    return SKETCH.read(Reader(written(registers.tobytes())))
+    return SKETCH.read(BinaryReader(written(registers.tobytes())))
 
 
 def written(data: bytes) -> bytes:
     """Bytes as a partial is stored."""
-    out = Writer()
+    out = BinaryWriter()
     out.raw(data)
     return out.done()
 
@@ -49,9 +55,9 @@ def test_order_and_split_change_no_byte(left: list[object], right: list[object])
     whole = sketched([*left, *right])
     assert SKETCH.merge(sketched(left), sketched(right)) == whole
     assert sketched([*right[::-1], *left, *right]) == whole
-    out = Writer()
+    out = BinaryWriter()
     SKETCH.write(whole, out)
-    assert SKETCH.read(Reader(out.done())) == whole
+    assert SKETCH.read(BinaryReader(out.done())) == whole
 
 
 @given(values=st.lists(st.integers(0, 400), max_size=300))
@@ -96,4 +102,4 @@ def test_the_estimate_grows_with_every_register() -> None:
 def test_other_bytes_are_damage(data: bytes) -> None:
     """Bytes that no sketch writes are refused, so that equal sketches are equal bytes."""
     with pytest.raises(DamagedData):
-        SKETCH.read(Reader(written(data)))
+        SKETCH.read(BinaryReader(written(data)))

@@ -42,8 +42,8 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import EventFile, EventFiles
-from tondo.features.offline.join import in_this_process
-from tondo.features.offline.join_work import Job
+from tondo.features.offline.join import thread_runner
+from tondo.features.offline.join_work import JoinJob
 from tondo.features.offline.staged_join import staged_join
 from tondo.features.values.dtypes import to_arrow
 
@@ -252,9 +252,9 @@ def test_the_staged_join_gives_what_the_oracle_gives(
             for name, layout in zip(sources, layouts, strict=True)
         }
         (folder / "job").mkdir()
-        job = Job(plan, "t", inclusive, folder / "job", buckets)
+        job = JoinJob(plan, "t", inclusive, folder / "job", buckets)
         out = folder / f"out{suffix}"
-        assert staged_join(job, spine, files, out, in_this_process()) == len(rows)
+        assert staged_join(job, spine, files, out, thread_runner()) == len(rows)
         found = as_written(out, spine)
     check(plan, sources, rows, spine, found, inclusive)
 
@@ -333,8 +333,8 @@ def test_an_id_counts_once_over_all_buckets(
     monkeypatch.setattr(staged_module, "TASK_ROWS", 20)
     files = {name: written(tmp_path, name, backwards[name], *layout) for name in sources}
     (tmp_path / "job").mkdir()
-    job, out = Job(plan, "t", False, tmp_path / "job", 4), tmp_path / "out.arrow"
-    staged_join(job, spine, files, out, in_this_process())
+    job, out = JoinJob(plan, "t", False, tmp_path / "job", 4), tmp_path / "out.arrow"
+    staged_join(job, spine, files, out, thread_runner())
     check(plan, sources, rows, spine, as_written(out, spine), False)
 
 

@@ -34,7 +34,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline import events as tables
 from tondo.features.offline import join, joined_events
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.join import in_this_process, join_table, run_join
+from tondo.features.offline.join import join_table, run_join, thread_runner
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.consistency import AT
@@ -152,7 +152,7 @@ def test_a_staged_join_is_the_same(tmp_path: Path) -> None:
     """Joins that are too large for memory first write the joined rows to files."""
     (plan, lake, spine), out = shop(tmp_path), tmp_path / "out.parquet"
     report = run_join(
-        plan, lake, spine, out, in_this_process(), 2, time_column=AT, always_staged=True
+        plan, lake, spine, out, thread_runner(), 2, time_column=AT, always_staged=True
     )
     assert sorted(report.snapshots) == ["lake.bought", "lake.changes"]
     assert pq.read_table(out).equals(join_table(plan, lake, spine, time_column=AT))

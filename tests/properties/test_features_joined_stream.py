@@ -26,7 +26,7 @@ from tondo.features.online.consistency import check_consistency
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.rejoined import rejoined
+from tondo.features.online.rejoined import rejoin_events
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
@@ -166,7 +166,7 @@ class World:
             (served,) = reader.read([row], [now])
             table = events_of(self.bought, self.lake)
             events = table.scan(table.latest(), [*self.view.columns_read(), PARTITION, OFFSET])
-            known, rejoin = logged(self.plan, [row], [served]), partial(rejoined, self.lake)
+            known, rejoin = logged(self.plan, [row], [served]), partial(rejoin_events, self.lake)
             report = check_consistency(self.plan, {"bought": events}, known, rejoin)
             assert (report.values, report.mismatches) == (len(served.values), 0)
             if self.changes.stream is not None:

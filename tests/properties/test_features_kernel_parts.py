@@ -16,7 +16,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tondo.features.batch import covering, distinct, groups, order, picks
-from tondo.features.batch.queries import Intervals, place_within
+from tondo.features.batch.queries import Intervals, search_ranges
 from tondo.features.batch.sums import Sums
 
 HUGE, LEAST, NORMAL = 1.7976931348623157e308, 5e-324, 2.2250738585072014e-308
@@ -210,7 +210,7 @@ def test_rows_are_ordered_whatever_their_range(pairs: list[tuple[int, int]]) -> 
     """By code, then time, then row, also where a key does not fit beside its row."""
     codes = np.array([code for code, _ in pairs], dtype=np.int64)
     times = np.array([time for _, time in pairs], dtype=np.int64)
-    found = order.by_code_and_time(codes, times).tolist()
+    found = order.argsort_by_code_and_time(codes, times).tolist()
     assert found == sorted(range(len(pairs)), key=lambda row: (*pairs[row], row))
 
 
@@ -220,7 +220,7 @@ def test_packed_keys_are_put_right(spread: int) -> None:
     random = np.random.default_rng(3)
     codes, times = random.integers(0, 300, 50_000), random.integers(-9, 9, 50_000) * spread
     times[0], times[1] = -(2**52), 2**52
-    found = order.by_code_and_time(codes, times)
+    found = order.argsort_by_code_and_time(codes, times)
     assert found.tolist() == np.lexsort((times, codes)).tolist()
 
 
@@ -237,7 +237,7 @@ def test_places_are_found_within_bounds(
     bounds = [sorted((min(a, len(times)), min(b, len(times)))) for a, b, _ in asked]
     low, high = (np.array([b[i] for b in bounds], dtype=np.int64) for i in (0, 1))
     wanted = np.array([time for _, _, time in asked], dtype=np.int64)
-    found = place_within(np.array(times, dtype=np.int64), low, high, wanted, after_equal=after)
+    found = search_ranges(np.array(times, dtype=np.int64), low, high, wanted, after_equal=after)
     for (a, b), time, place in zip(bounds, wanted.tolist(), found.tolist(), strict=True):
         before = [t for t in times[a:b] if (t <= time if after else t < time)]
         assert place == a + len(before)

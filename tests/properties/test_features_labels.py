@@ -28,7 +28,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.durations import DAY, MILLISECOND
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.join import local_join
-from tondo.features.offline.labels import Label, label_plan, write_labelled
+from tondo.features.offline.labels import Label, label_plan, write_labeled_spine
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 
@@ -85,7 +85,7 @@ def labelled(
     with tempfile.TemporaryDirectory() as folder:
         with_label, out = Path(folder) / "labelled.parquet", Path(folder) / "out.parquet"
         join = local_join(lake)
-        write_labelled(PLAN, label, spine, with_label, join, time_column="t", **options)
+        write_labeled_spine(PLAN, label, spine, with_label, join, time_column="t", **options)
         options.pop("drop", None)
         join(PLAN, with_label, out, time_column="t", **options)
         assert {path.name for path in Path(folder).iterdir()} == {"labelled.parquet", "out.parquet"}
@@ -155,7 +155,7 @@ def test_a_feature_cannot_read_the_label() -> None:
     plan = resolve(Library.from_definitions([VIEW, leaking]), "seen:n,leak:twice")
     label = Label(SOURCE, "y", 9 * MILLISECOND, ("k",))
     with pytest.raises(BadInput, match="would leak"):
-        write_labelled(
+        write_labeled_spine(
             plan, label, "rows.csv", Path("out.parquet"), local_join(MemoryLake()), time_column="t"
         )
 

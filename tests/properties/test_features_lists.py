@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.algebra.lists import packed, unpacker
+from tondo.features.algebra.lists import pack_lists, unpacker
 from tondo.features.values.dtypes import to_arrow
 
 INT64 = st.integers(-(2**63), 2**63 - 1)
@@ -38,7 +38,7 @@ def test_packed_lists_are_in_the_order_of_the_lists(item: str, data: st.DataObje
     strategy = st.lists(st.one_of(st.none(), ITEMS[item]), max_size=3)
     lists = data.draw(st.lists(st.one_of(st.none(), strategy), max_size=6))
     dtype, start = f"list<{item}>", data.draw(st.integers(0, 2))
-    forms = packed(pa.array(lists, to_arrow(dtype)).slice(start))
+    forms = pack_lists(pa.array(lists, to_arrow(dtype)).slice(start))
     known = [(values, form) for values, form in zip(lists[start:], forms, strict=True) if form]
     assert [form is None for form in forms] == [values is None for values in lists[start:]]
     for values, form in known:

@@ -23,8 +23,8 @@ from hypothesis.stateful import (
 )
 
 from tondo.features import Entity, FeatureView, Source, col, last
-from tondo.features.algebra.fact_rows import whole_facts
-from tondo.features.algebra.view import counting
+from tondo.features.algebra.fact_rows import deduplicate_facts
+from tondo.features.algebra.view import valid_events
 from tondo.features.definitions.facts import HELD_SINCE
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import BadInput
@@ -230,13 +230,15 @@ class Loads(RuleBasedStateMachine):
         if self.kind == "facts":
             entity, features = Entity("e", key="key"), {"value": last(col("value"))}
             view = FeatureView("v", entity=entity, source=self.source, features=features)
-            rows = whole_facts(table.drop_columns("id"), _without_id(view)).sort_by(HELD_SINCE)
+            rows = deduplicate_facts(table.drop_columns("id"), _without_id(view)).sort_by(
+                HELD_SINCE
+            )
             assert {row["key"]: row["value"] for row in rows.to_pylist()} == self.facts
             return
         expected = self.stored
         if self.kind == "ids":
             expected = [*{row.id: row for row in sorted(expected, reverse=True)}.values()]
-        rows = counting(table, self.source).to_pylist()
+        rows = valid_events(table, self.source).to_pylist()
         actual = [Row(int(r["at"].timestamp() * 1e6), r["key"], r["value"], r["id"]) for r in rows]
         assert sorted(actual) == sorted(expected)
 

@@ -17,7 +17,7 @@ from tondo.features import max as greatest
 from tondo.features import sum as total
 from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
-from tondo.features.algebra.view import ViewAlgebra, counting
+from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
@@ -93,7 +93,7 @@ def test_a_stream_takes_back_what_the_tail_has(
     In whatever order they come, the cells have the same bytes.
     """
     algebra = ViewAlgebra(VIEW)
-    kept = counting(events_table(ORDERS, rows), ORDERS)
+    kept = valid_events(events_table(ORDERS, rows), ORDERS)
     mine = [row for row in algebra.rows(kept) if row.key == key_bytes(("a",))]
     parts = [[r for r in mine if (r.order[1] < cut) == is_tail] for is_tail in (True, False)]
     cells = []

@@ -8,8 +8,8 @@ from collections.abc import Collection
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.online.cassandra.cells import Kept, opened_position, packed_position
-from tondo.features.online.cassandra.ledger import Ledger, Part, opened, packed
+from tondo.features.online.cassandra.cells import StoredPosition, pack_position, unpack_position
+from tondo.features.online.cassandra.ledger import Ledger, VersionPart, pack_ledger, unpack_ledger
 from tondo.features.online.cassandra.parts import Backlog
 from tondo.features.online.store import Head, Version
 
@@ -27,7 +27,7 @@ class OneHead:
 
     def __init__(self) -> None:
         self.backlog = Backlog(ALL)
-        self.kept = Kept(Head())
+        self.kept = StoredPosition(Head())
         self.written: list[tuple[int, dict[bytes, bytes]]] = []
         self.there: dict[str, dict[bytes, bytes]] = {name: {} for name in ALL}
 
@@ -35,12 +35,12 @@ class OneHead:
         """Writes cells that say their offset; only some data centres acknowledge them."""
         before, offset = self.kept, self.kept.head.offset + 1
         new = dict.fromkeys(keys, b"%d" % offset)
-        written = self.backlog.with_owed("head", new)
+        written = self.backlog.with_pending("head", new)
         for name in have:
             self.there[name] |= written
         behind = self.backlog.after("head", before, written, have)
-        kept = dataclasses.replace(before.followed_by(Head(offset)), behind=behind)
-        self.kept = opened_position(packed_position(kept), "view")
+        kept = dataclasses.replace(before.advance_to(Head(offset)), behind=behind)
+        self.kept = unpack_position(pack_position(kept), "view")
         assert self.kept == kept
         self.written.append((offset, new))
 
@@ -73,11 +73,13 @@ def test_a_ledger_remembers_who_lacks_a_tail_until_it_is_gone() -> None:
     """The version before stays readable where it is whole; what is dropped is forgotten."""
     ledger = Ledger()
     for number, lacking in ((1, ()), (2, ("us",)), (3, ())):
-        version, tail = Version("view", number, number), Part(number, f"tail.{number}", 0)
+        version, tail = Version("view", number, number), VersionPart(number, f"tail.{number}", 0)
         ledger = ledger.with_new_tail(tail).with_complete_tail(version, tail, 1, 0, lacking)
         entries = tuple(dataclasses.replace(e, published=True) for e in ledger.entries)
-        ledger = opened("view", packed("view", dataclasses.replace(ledger, entries=entries)))
-    assert [e.version.number for e in ledger.whole_in("us")] == [1, 3]
-    assert [e.version.number for e in ledger.whole_in("eu")] == [1, 2, 3]
-    version, tail = Version("view", 2, 2), Part(2, "tail.2b", 0)
+        ledger = unpack_ledger(
+            "view", pack_ledger("view", dataclasses.replace(ledger, entries=entries))
+        )
+    assert [e.version.number for e in ledger.complete_versions("us")] == [1, 3]
+    assert [e.version.number for e in ledger.complete_versions("eu")] == [1, 2, 3]
+    version, tail = Version("view", 2, 2), VersionPart(2, "tail.2b", 0)
     assert ledger.with_new_tail(tail).with_complete_tail(version, tail, 1, 0).lacking == ()

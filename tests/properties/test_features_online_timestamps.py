@@ -6,13 +6,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.features.online.cassandra.cells import (
-    Kept,
+    StoredPosition,
     head_timestamp,
     new_head,
     new_tail,
-    opened_position,
-    packed_position,
+    pack_position,
     removal_timestamp,
+    unpack_position,
 )
 from tondo.features.online.store import Head
 
@@ -35,22 +35,22 @@ def released(offset: int, again: int) -> int:
 )
 def test_every_position_follows_the_one_before(offset: int, again: int, steps: list[int]) -> None:
     """However long a partition is silent, its next position counts, and so does its next event."""
-    kept = Kept(Head(offset), again)
+    kept = StoredPosition(Head(offset), again)
     for step in steps:
-        following = kept.followed_by(Head(kept.head.offset + step))
+        following = kept.advance_to(Head(kept.head.offset + step))
         assert following.timestamp > kept.timestamp
         assert following.order > kept.order
-        kept = opened_position(packed_position(following), "view")
+        kept = unpack_position(pack_position(following), "view")
         assert kept == following
 
 
 def test_a_partition_may_be_silent_for_a_century() -> None:
     """Every ten seconds a position; release 0.1 stood still after 65,536 of them."""
-    stuck = Kept(Head(5), 65_535)
-    assert stuck.followed_by(Head(5)).timestamp > released(5, 65_535)
-    late = Kept(Head(5), 100 * YEAR // (10 * SECOND))
-    assert late.followed_by(Head(5)).timestamp == late.timestamp + 1
-    assert late.followed_by(Head(6)).timestamp == late.timestamp + 1
+    stuck = StoredPosition(Head(5), 65_535)
+    assert stuck.advance_to(Head(5)).timestamp > released(5, 65_535)
+    late = StoredPosition(Head(5), 100 * YEAR // (10 * SECOND))
+    assert late.advance_to(Head(5)).timestamp == late.timestamp + 1
+    assert late.advance_to(Head(6)).timestamp == late.timestamp + 1
 
 
 @given(
@@ -63,15 +63,15 @@ def test_the_cell_of_the_higher_offset_wins(
 ) -> None:
     """Two writers of one head agree on the order of their cells, without asking each other."""
     for name in (new_head(3, first, NOW), OLD_HEAD):
-        stamps = [head_timestamp(name, Kept(Head(first + o), a)) for o, a in (one, other)]
+        stamps = [head_timestamp(name, StoredPosition(Head(first + o), a)) for o, a in (one, other)]
         assert (stamps[0] < stamps[1]) == (one < other)
 
 
 @given(offset=OFFSETS, again=st.integers(0, 70_000))
 def test_a_head_of_an_earlier_release_goes_on(offset: int, again: int) -> None:
     """Its next cells replace those that it has."""
-    kept = Kept(Head(offset), min(again, 65_535))
-    following = head_timestamp(OLD_HEAD, kept.followed_by(Head(offset + 1)))
+    kept = StoredPosition(Head(offset), min(again, 65_535))
+    following = head_timestamp(OLD_HEAD, kept.advance_to(Head(offset + 1)))
     assert following > released(offset, again)
 
 
@@ -80,17 +80,17 @@ def test_marks_of_removed_cells_lie_below_later_data(first: int, rate: int, hour
     """And above the cells, so that they hide them until Cassandra can remove both."""
     head, tail = new_head(0, first, NOW), new_tail(NOW)
     end = NOW + hours * HOUR
-    last = Kept(Head(first + rate * 3_600 * hours))
+    last = StoredPosition(Head(first + rate * 3_600 * hours))
     written = head_timestamp(head, last)
     assert NOW - 1 <= written <= end
     assert written < removal_timestamp(head, last, end) < end + HOUR
-    assert written < removal_timestamp(head, Kept(Head()), end) < end + HOUR
-    assert NOW < removal_timestamp(tail, Kept(Head()), end) < NOW + HOUR
+    assert written < removal_timestamp(head, StoredPosition(Head()), end) < end + HOUR
+    assert NOW < removal_timestamp(tail, StoredPosition(Head()), end) < NOW + HOUR
 
 
 @given(offset=OFFSETS, again=st.integers(0, 65_535))
 def test_parts_of_an_earlier_release_can_be_removed(offset: int, again: int) -> None:
     """Their tails counted from the cut, their heads from 1970."""
-    last = Kept(Head(offset), again)
+    last = StoredPosition(Head(offset), again)
     assert removal_timestamp(OLD_HEAD, last, NOW) > max(released(offset, again), NOW)
-    assert removal_timestamp(OLD_TAIL, Kept(Head()), NOW) > NOW
+    assert removal_timestamp(OLD_TAIL, StoredPosition(Head()), NOW) > NOW

@@ -13,7 +13,7 @@ from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.upkeep import Retention, judge
+from tondo.features.offline.upkeep import Retention, plan_retention
 from tondo.features.testing import ManualClock
 
 TABLE = TableSpec("lake.t", pa.schema([("n", pa.int64())]))
@@ -41,7 +41,7 @@ def test_the_past_is_told_right_or_not_at_all(steps: list[tuple[str, int, bool]]
             made.append((now, lake.append(TABLE.name, pa.table({"n": [1]}))))
             needed |= {made[-1][1]} if is_needed else set()
         else:
-            verdict = judge(lake.history(TABLE.name), RETENTION, needed, now)
+            verdict = plan_retention(lake.history(TABLE.name), RETENTION, needed, now)
             lake.retain(TABLE.name, verdict, 0)
     history, now = lake.history(TABLE.name), clock.now()
     ends = [*(at for at, _ in made[1:]), now + 1]

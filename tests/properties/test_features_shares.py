@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from tests.support.features.engines import OPTIONS, events, view
 from tondo.features import Entity, FeatureView, Source, count, hours
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.view import ViewAlgebra, counting
-from tondo.features.batch.shares import shares
+from tondo.features.algebra.view import ViewAlgebra, valid_events
+from tondo.features.batch.shares import tile_updates
 from tondo.features.batch.view_test import events_table
 
 
@@ -25,7 +25,7 @@ def one_by_one(algebra: ViewAlgebra, table: Any) -> dict[bytes, EntityState]:
 
 def by_column(algebra: ViewAlgebra, states: dict[bytes, EntityState], table: Any) -> None:
     """The same for a whole block, on top of what there was."""
-    taken = shares(algebra, table)
+    taken = tile_updates(algebra, table)
     for key in taken.touched:
         states.setdefault(key, EntityState(algebra.slots))
     taken.add_to(states)
@@ -38,7 +38,7 @@ def test_blocks_by_column_make_the_bytes_of_single_events(
     """For every aggregation, wherever the events are split into blocks, and a flush between."""
     made = view(**options)
     algebra = ViewAlgebra(made)
-    table = counting(events_table(made.source, rows), made.source)
+    table = valid_events(events_table(made.source, rows), made.source)
     expected = one_by_one(algebra, table)
     found: dict[bytes, EntityState] = {}
     for block in (table.slice(0, cut), table.slice(cut)):
@@ -58,8 +58,8 @@ def test_what_no_window_reaches_need_not_be_added(
     """Whoever settles at a time has the same bytes, with or without the events before that."""
     made = view(**options)
     algebra = ViewAlgebra(made)
-    table = counting(events_table(made.source, rows), made.source)
-    expected, taken = one_by_one(algebra, table), shares(algebra, table, settled)
+    table = valid_events(events_table(made.source, rows), made.source)
+    expected, taken = one_by_one(algebra, table), tile_updates(algebra, table, settled)
     found = {key: EntityState(algebra.slots) for key in taken.touched}
     taken.add_to(found)
     assert found.keys() == expected.keys()

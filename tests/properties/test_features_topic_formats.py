@@ -37,7 +37,7 @@ from tondo.features.offline.ingest import ingest
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.log import Event
 from tondo.features.stream.rows import pack_rows, unpack_row
-from tondo.features.stream.screen import PROBLEM, Screen
+from tondo.features.stream.screen import PROBLEM, EventClassifier
 from tondo.features.stream.topics.conversion import Message
 
 
@@ -213,7 +213,9 @@ def test_every_format_gives_the_features_of_a_parquet_file(
 
     results = conversions[zone]([write(row) for write in writers for row in rows])
     packed = pack_rows([row for (row,) in results])
-    screen = Screen(Source("orders", table="lake.o", stream="o", **options), 0, quarantined={})
+    screen = EventClassifier(
+        Source("orders", table="lake.o", stream="o", **options), 0, quarantined={}
+    )
     block = screen([Event(n, 0, unpack_row(*row)) for n, row in enumerate(packed)])
     assert not block.reasons
     actual = block.accepted.select(list(SCHEMA)).to_pylist()

@@ -22,7 +22,7 @@ from tondo.training.gallery import (
     index,
 )
 from tondo.training.gallery.database import Database
-from tondo.training.gallery.search import Fact, comparable, facts_of
+from tondo.training.gallery.search import Fact, facts_of, normalize_value
 from tondo.training.gallery.sql import SqlGallery
 
 Known = list[tuple[ModelVersion, set[Fact]]]
@@ -84,7 +84,7 @@ def look(known: Known, search: Search) -> tuple[ModelVersion, ...]:
 def holds(condition: Condition, facts: set[Fact]) -> bool:
     """Whether the facts about a version satisfy a condition."""
     values = [value for name, value in facts if name == condition.name]
-    value, signs = comparable(condition.value), {"<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
+    value, signs = normalize_value(condition.value), {"<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
     if condition.sign in signs:
         compare = getattr(operator, signs[condition.sign])
         return any(

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.support.genai_gateway.documents import ARGUMENTS, IMAGE, SURFACES, Strict
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import GatewayError
-from tondo.genai_gateway.guardrails.documents import Once, hide_request, show_document
+from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document, redact_request
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
 from tondo.genai_gateway.guardrails.schema_words import (
@@ -68,7 +68,7 @@ def test_no_text_leaves_unscanned(surface: Any, body: Any, data: st.DataObject) 
     name = data.draw(NAMES.filter(lambda name: name not in target))
     target[name] = data.draw(st.sampled_from(VALUES))
     try:
-        hidden = hide_request(surface.read(document), Strict())
+        hidden = redact_request(surface.read(document), Strict())
     except GatewayError:
         return
     for adapter in ADAPTERS:
@@ -86,8 +86,8 @@ def test_what_is_harmless_leaves_as_it_was_written(surface: Any, body: Any) -> N
     guard = Guard(Policy("p", 1, (Step("pii", "replace", ("input",)),), unread="pass"))
     request = surface.read(body())
     visitor = InputVisitor(guard, Vault(), Report("p"))
-    assert hide_request(request, visitor).document == body()
-    strict = orjson.dumps(hide_request(surface.read(body()), Strict()).document).decode()
+    assert redact_request(request, visitor).document == body()
+    strict = orjson.dumps(redact_request(surface.read(body()), Strict()).document).decode()
     assert IMAGE in strict
     assert '"role":"user"' in strict
     assert "Be kind." not in strict
@@ -121,7 +121,7 @@ def test_every_placeholder_comes_back(number: int, data: st.DataObject) -> None:
     name = data.draw(NAMES.filter(lambda name: name not in target and name != "logprobs"))
     told = [hidden, f"to {hidden}", {"format": "x", "data": hidden}, {hidden: [hidden]}]
     target[name] = data.draw(st.sampled_from(told))
-    shown = show_document(document, Once(OutputVisitor(guard, vault, Report("p"))))
+    shown = filter_document(document, CachingVisitor(OutputVisitor(guard, vault, Report("p"))))
     text = orjson.dumps(shown).decode()
     assert "ANONYMIZED" not in text
     assert "jane@example.com" in text

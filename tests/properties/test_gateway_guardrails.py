@@ -26,9 +26,9 @@ from tondo.genai_gateway.events import (
     fold,
 )
 from tondo.genai_gateway.exchange import Exchange, Reply
-from tondo.genai_gateway.guardrails.detector import Detector, find_in, replace_found
-from tondo.genai_gateway.guardrails.documents import hide_request
-from tondo.genai_gateway.guardrails.layer import Guarded
+from tondo.genai_gateway.guardrails.detector import Detector, replace_findings, run_detectors
+from tondo.genai_gateway.guardrails.documents import redact_request
+from tondo.genai_gateway.guardrails.layer import GuardrailLayer
 from tondo.genai_gateway.guardrails.personal import personal_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
 from tondo.genai_gateway.guardrails.placeholders import Restorer, Vault
@@ -97,7 +97,9 @@ def test_scanning_does_not_depend_on_chunks(
 ) -> None:
     """Any splitting of any text gives the same text after the detectors."""
     text = "".join(words)
-    whole = replace_found(text, find_in(detectors, text), lambda found, _: f"<{found.kind}>")
+    whole = replace_findings(
+        text, run_detectors(detectors, text), lambda found, _: f"<{found.kind}>"
+    )
     assert scanned([text], detectors) == whole
     assert scanned(cut(text, places), detectors) == whole
     assert scanned(list(text), detectors) == whole
@@ -131,7 +133,7 @@ def test_restoring_does_not_depend_on_chunks(
     values: list[str], words: list[str], data: st.DataObject
 ) -> None:
     """Placeholders come back as their values however the stream is cut, and nothing else does."""
-    vault = Vault.apart_from("".join(words))
+    vault = Vault.for_text("".join(words))
     names = [vault.hide("EMAIL", value) for value in values]
     tokens = data.draw(st.lists(st.sampled_from([*names, *words, "ANONYMIZED", "_1", "7"])))
     text = "".join(tokens)
@@ -203,7 +205,7 @@ def through(request: ChatRequest, policy: Policy, inner: Any) -> Any:
     exchange = Exchange("1", "chat", Caller("k", "p"), route, replace(request), 0)
 
     async def run() -> Answer:
-        reply = await Guarded(inner, {policy.name: policy})(exchange)
+        reply = await GuardrailLayer(inner, {policy.name: policy})(exchange)
         if isinstance(reply, Answer):
             return reply
         return fold([event async for events in reply for event in events])
@@ -228,12 +230,12 @@ def test_values_never_reach_the_model_and_all_come_back(
 ) -> None:
     """A value in every place of a request: none at the upstream, every one back at the client."""
     surface, body = asked
-    request = replace(hide_request(surface.read(body()), Everywhere(value)), stream=stream)
+    request = replace(redact_request(surface.read(body()), Everywhere(value)), stream=stream)
     assert orjson.dumps(request, default=dict).decode().count(value) >= 5
     upstream = Upstream(seed)
     answer = through(request, PII, upstream)
     assert value not in upstream.seen
-    assert not find_in((personal_detector(),), upstream.seen)
+    assert not run_detectors((personal_detector(),), upstream.seen)
     said = "".join(part.text for part in answer.choices[0].parts if isinstance(part, Text))
     assert "ANONYMIZED" not in said
     assert said.count(value) >= 5
@@ -269,7 +271,7 @@ def test_a_refusing_step_shows_the_same_text_for_every_stream(
 
     async def run() -> str:
         try:
-            async for passed in await Guarded(inner, {"p": policy})(exchange):  # type: ignore[union-attr]
+            async for passed in await GuardrailLayer(inner, {"p": policy})(exchange):  # type: ignore[union-attr]
                 for event in passed:
                     if isinstance(event, TextDelta):
                         shown.append(event.text)

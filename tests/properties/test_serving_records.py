@@ -15,8 +15,8 @@ from tondo.features.online.served import Position
 from tondo.serving.inputs.degradation import Degradation
 from tondo.serving.inputs.fields import field
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.models.model import Scored, Version
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.prediction_logs.records import PredictionEntry
 
 INTS = st.integers(-(2**63), 2**63 - 1)
 TIMES = st.integers(0, 4_000_000_000_000_000)
@@ -72,10 +72,10 @@ def test_a_record_is_what_was_answered(answers: list[Any], times: int) -> None:
     assert repr(_plain(table)) == repr(expected)
 
 
-def _entry(number: int, answer: list[Any]) -> Entry:
+def _entry(number: int, answer: list[Any]) -> PredictionEntry:
     rows, served, predictions = (list(column) for column in zip(*answer, strict=True))
-    scored = Scored(predictions, served, Degradation(2, {}))
-    return Entry(f"r{number}", Version("f", 3, "a"), PLAN, rows, 7, scored, 9)
+    scored = ScoreResult(predictions, served, Degradation(2, {}))
+    return PredictionEntry(f"r{number}", Version("f", 3, "a"), PLAN, rows, 7, scored, 9)
 
 
 def _plain(table: pa.Table) -> list[dict[str, Any]]:

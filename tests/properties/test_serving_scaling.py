@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.serving.scaling import Scaled
-from tondo.serving.capacity.autoscaling import needed, remembered, settled
+from tondo.serving.capacity.autoscaling import required_replicas, stabilize, update_history
 
 busy = st.floats(0, 20)
 loads = st.lists(st.tuples(st.floats(0.1, 90), busy), max_size=60)
@@ -42,8 +42,10 @@ def test_nothing_flaps(loads: list[tuple[float, float]]) -> None:
 @given(st.floats(0.0001, 0.01), st.floats(1, 1_000))
 def test_work_counts_not_requests(cost_s: float, per_second: float) -> None:
     """A model that takes ten times as long for a row needs as much with a tenth of them."""
-    ten_times = needed(10 * cost_s * (per_second / 10), 1, 1_000)
-    assert abs(ten_times - needed(cost_s * per_second, 1, 1_000)) <= 1  # where floats are rounded
+    ten_times = required_replicas(10 * cost_s * (per_second / 10), 1, 1_000)
+    assert (
+        abs(ten_times - required_replicas(cost_s * per_second, 1, 1_000)) <= 1
+    )  # where floats are rounded
 
 
 @given(st.lists(st.tuples(st.floats(0.1, 90), st.integers(1, 9)), min_size=1, max_size=60))
@@ -53,6 +55,6 @@ def test_what_is_forgotten_would_change_nothing(wishes: list[tuple[float, int]])
     for seconds, wish in wishes:
         now += seconds
         all_of_them.append((now, wish))
-        kept = list(remembered(kept, wish, now, 60))
-        there = settled(kept, there, now, 10, 60)
-        assert there == settled(all_of_them, there, now, 10, 60)
+        kept = list(update_history(kept, wish, now, 60))
+        there = stabilize(kept, there, now, 10, 60)
+        assert there == stabilize(all_of_them, there, now, 10, 60)

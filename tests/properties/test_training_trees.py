@@ -12,7 +12,7 @@ import xgboost
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tondo.training.package.parity import TOLERANCE, decide_parity, difference, hardened
+from tondo.training.package.parity import TOLERANCE, decide_parity, difference, with_edge_cases
 from tondo.training.package.runtimes import open_runtime
 from tondo.training.package.runtimes.trees import CompiledTrees, TreesRuntime
 from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
@@ -99,7 +99,7 @@ def test_arrays_give_what_xgboost_gives(
     parity = decide_parity(folder, "xgboost", matrix, sizes)
     assert parity.served == "trees", parity
     check_structure("trees", folder / "trees.safetensors", columns + 1)
-    asked = hardened(matrix, sizes)
+    asked = with_edge_cases(matrix, sizes)
     native, trees = (open_runtime(kind, folder).predict(asked) for kind in ("xgboost", "trees"))
     if TRANSFORM_OF[objective] == "none":
         np.testing.assert_array_equal(native, trees)

@@ -56,10 +56,10 @@ def setting_variables() -> dict[str, str]:
 
 def resource_schemas() -> dict[str, Any]:
     """The JSON Schema of the spec of each kind that users write in YAML."""
-    from tondo.app.catalog.resources import WRITTEN
+    from tondo.app.catalog.resources import YAML_KINDS
     from tondo.app.catalog.specs import SPECS
 
-    return {kind: SPECS[kind].model_json_schema() for kind in WRITTEN}
+    return {kind: SPECS[kind].model_json_schema() for kind in YAML_KINDS}
 
 
 def gateway_config_keys(config: Mapping[str, Any]) -> set[tuple[str, str]]:
@@ -110,7 +110,7 @@ def gateway_routes() -> list[str]:
     routes = [f"POST {PREFIX}{path}" for path in registry._POST]
     for path in ("/health", "/healthz", "/v1/models", "/v1/models/{model}"):
         try:
-            registry.endpoint_of("GET", path)
+            registry.resolve_endpoint("GET", path)
         except GatewayError:
             continue
         routes.append(f"GET {PREFIX}{path}")
@@ -159,17 +159,17 @@ async def gateway() -> AsyncIterator[Any]:
 
 def reconcile() -> None:
     """Runs the control loop against an in-memory cluster, which saves what replicas serve."""
-    from tondo.app.catalog.deployment_status import Verdict
+    from tondo.app.catalog.deployment_status import ValidationVerdict
     from tondo.app.cluster.service.loop.plane import ControlPlane
-    from tondo.app.cluster.service.loop.world import MemoryWorld
+    from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
 
     platform = open_platform()
     plane = ControlPlane(
         platform.catalog_writer("control"),
         platform.gallery_writer("control"),
         platform.artifacts(),
-        MemoryWorld(),
-        lambda family, candidate: Verdict(),
+        MemoryClusterRuntime(),
+        lambda family, candidate: ValidationVerdict(),
         clock=platform.clock,
         state_file=platform.home.serving_state,
     )
@@ -236,7 +236,7 @@ class FakeTopic:
 def consume_topic(source_name: str, size: int) -> dict[str, int]:
     """Reads a source's topic to its end, and processes the new events."""
     feeds = import_module("tondo.app.streams.service.feeds")
-    from tondo.app.streams.service.processors import processors_here
+    from tondo.app.streams.service.processors import open_local_processors
 
     platform, topic = open_platform(), FakeTopic(size)
     (source,) = (each for each in platform.library().sources() if each.name == source_name)
@@ -245,7 +245,7 @@ def consume_topic(source_name: str, size: int) -> dict[str, int]:
         closing(feeds.open_feed(str(platform.home.root), 0, source)) as feed,
     ):
         copied = feed.step()
-    for processor, end in processors_here(platform, source):
+    for processor, end in open_local_processors(platform, source):
         processor.catch_up(end, 0)
         processor.land()
     return {"startedAt": topic.started_at, "copied": copied}

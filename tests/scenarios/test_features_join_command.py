@@ -371,7 +371,7 @@ def test_a_mistake_is_told_and_nothing_is_written(
     assert out.parent != tmp_path or out.read_bytes() == b"old"
 
 
-def test_a_missing_spine_is_told(shop: Shop, tmp_path: Path) -> None:
+def test_a_missing_spine_is_reported(shop: Shop, tmp_path: Path) -> None:
     """A path that leads nowhere is an error with a hint, not an empty answer."""
     done = shop.join(tmp_path / "no.parquet", tmp_path / "out.parquet", "advice")
     assert done.returncode in (1, 2)

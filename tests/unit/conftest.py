@@ -24,7 +24,7 @@ from tests.support.loopback import on_port
 from tests.support.training.learnable_flights import START, flights_plan
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.online import Position, Served
-from tondo.features.system.deadline import ENDLESS, set_deadline
+from tondo.features.system.deadline import NO_DEADLINE, set_deadline
 from tondo.features.system.request_caller import CALLER
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.plan import request_shape
@@ -85,7 +85,7 @@ def _request_context() -> Iterator[None]:
     yield
     REQUEST_ID.set("")
     CALLER.set(0)
-    set_deadline(ENDLESS)
+    set_deadline(NO_DEADLINE)
 
 
 @pytest.fixture

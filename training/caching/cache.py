@@ -18,7 +18,7 @@ from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.package.digest import files_of, tree_digest
 
 _RECORD = "record.json"
-MOST_BYTES = 10_000_000_000
+MAX_CACHE_BYTES = 10_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +32,9 @@ class Output:
 class StepCache:
     """An on-disk LRU cache of step outputs, with a size limit in bytes."""
 
-    def __init__(self, folder: Path, max_bytes: int = MOST_BYTES) -> None:
+    def __init__(self, folder: Path, max_bytes: int = MAX_CACHE_BYTES) -> None:
         self._folder = folder
-        self._most_bytes = max_bytes
+        self._max_bytes = max_bytes
 
     def __contains__(self, key: str) -> bool:
         return (self._folder / key).is_dir()
@@ -82,7 +82,7 @@ class StepCache:
         entries = [entry for entry in self._folder.glob("*") if not entry.name.startswith(".")]
         for entry in sorted(entries, key=lambda p: p.stat().st_mtime, reverse=True):
             size = sum(file.stat().st_size for file in files_of(entry))
-            if used_bytes + size > self._most_bytes:
+            if used_bytes + size > self._max_bytes:
                 shutil.rmtree(entry, ignore_errors=True)
             else:
                 used_bytes += size

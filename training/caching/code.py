@@ -39,7 +39,7 @@ def code_of(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -
 
     ``folders`` are the project's import roots.
     """
-    tracer = _Reader(folders)
+    tracer = _CodeTracer(folders)
     tracer.follow(*_definition(function, file.resolve()))
     return tracer.code()
 
@@ -66,16 +66,16 @@ class _Statement:
         self.imports = [n for n in nodes if isinstance(n, ast.Import | ast.ImportFrom)]
         self.reads = {n.id for n in nodes if isinstance(n, ast.Name)}
         self.names = self.reads | {n.attr for n in nodes if isinstance(n, ast.Attribute)}
-        self.binds = set(_bound(node))
+        self.binds = set(_bound_names(node))
         self.acts = not self.binds or not isinstance(node, _DEFINES)
 
-    def matters(self, needed: set[str]) -> bool:
+    def affects(self, needed: set[str]) -> bool:
         """Whether the statement defines or may mutate one of the ``needed`` names."""
         acts = self.acts and self.reads & needed
         return ALL in needed or ALL in self.binds or bool(self.binds & needed or acts)
 
 
-def _bound(node: ast.AST) -> Iterator[str]:
+def _bound_names(node: ast.AST) -> Iterator[str]:
     """The names that a statement defines in its module."""
     if isinstance(node, _DOCUMENTED):
         yield node.name
@@ -87,7 +87,7 @@ def _bound(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.alias):
         yield node.asname or node.name.partition(".")[0]
     for child in ast.iter_child_nodes(node):
-        yield from _bound(child)
+        yield from _bound_names(child)
 
 
 class _Module:
@@ -106,15 +106,15 @@ class _Module:
                 del node.body[0]
         return [_Statement(node) for node in tree.body]
 
-    def newly_used(self) -> Iterator[_Statement]:
+    def new_dependencies(self) -> Iterator[_Statement]:
         """Yields each statement that affects the needed names, once across all calls."""
         for index, statement in enumerate(self.statements):
-            if index not in self.used and statement.matters(self.needed):
+            if index not in self.used and statement.affects(self.needed):
                 self.used[index] = statement
                 yield statement
 
 
-class _Reader:
+class _CodeTracer:
     """Follows names through the modules of a project."""
 
     def __init__(self, folders: Sequence[Path]) -> None:
@@ -129,11 +129,11 @@ class _Reader:
         if name in module.needed:
             return
         module.needed.add(name)
-        while statements := list(module.newly_used()):
+        while statements := list(module.new_dependencies()):
             for statement in statements:
                 module.needed |= statement.reads
                 imported = [
-                    pair for node in statement.imports for pair in self._imported(path, node)
+                    pair for node in statement.imports for pair in self._resolve_import(path, node)
                 ]
                 if statement.names & _DYNAMIC:
                     files = (file for folder in self._folders for file in folder.rglob("*.py"))
@@ -161,7 +161,7 @@ class _Reader:
         )
         return max(relative_paths, key=len)
 
-    def _imported(
+    def _resolve_import(
         self, path: Path, node: ast.Import | ast.ImportFrom
     ) -> Iterator[tuple[Path, str]]:
         if isinstance(node, ast.Import):

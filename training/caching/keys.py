@@ -18,7 +18,7 @@ from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.package.digest import file_digest, files_digest, tree_digest
 
-_ABOUT = (
+_METADATA_FIELDS = (
     "owner",
     "description",
     "gates",
@@ -27,10 +27,20 @@ _ABOUT = (
     "search",
     "step_resources",
 )
-_LEARNING = ("rounds", "early_stopping", "report_every", "seed", "resources", "half_life", "refit")
-_PREPARING = ("objective", "pretrained", "max_tokens")
+_TRAINING_FIELDS = (
+    "rounds",
+    "early_stopping",
+    "report_every",
+    "seed",
+    "resources",
+    "half_life",
+    "refit",
+)
+_PREPARE_PARAMETERS = ("objective", "pretrained", "max_tokens")
 """Parameters that affect how a model's labels or columns are built."""
-_WHOLE = frozenset({"__dict__", "asdict", "fields", "getattr", "settings", "train", "vars"})
+_FULL_ACCESS_NAMES = frozenset(
+    {"__dict__", "asdict", "fields", "getattr", "settings", "train", "vars"}
+)
 """Names that let a step read any field of the model."""
 
 
@@ -47,20 +57,20 @@ class Project:
         return Code() if function is None else code_of(function, self.file, self.folders)
 
 
-def seen_by(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
+def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
     """Returns the model with the fields that cannot affect a step reset to their defaults.
 
     ``names`` are the names used in the step's custom code. ``prepare`` sees training parameters
     only if it refers to them, so changing a hyperparameter does not rerun it.
     """
-    if _WHOLE.intersection(names):
+    if _FULL_ACCESS_NAMES.intersection(names):
         return model
-    hidden = [*_ABOUT, *(_LEARNING if step == "prepare" else ())]
+    hidden = [*_METADATA_FIELDS, *(_TRAINING_FIELDS if step == "prepare" else ())]
     changes = {part.name: _default(part) for part in fields(model) if part.name in hidden}
     if step == "prepare" and "parameters" not in names:
         parameters = model.parameters
         changes["parameters"] = {
-            name: parameters[name] for name in _PREPARING if name in parameters
+            name: parameters[name] for name in _PREPARE_PARAMETERS if name in parameters
         }
     return replace(model, **{k: v for k, v in changes.items() if k not in names})
 
@@ -87,7 +97,7 @@ def definition_data(model: CanvasModel) -> dict[str, Any]:
 
 def digest_of(*parts: Any) -> str:
     """A digest of some data, the environment, and the code of this release."""
-    return hashlib.sha256(canonical([*parts, _environment(), _release()])).hexdigest()
+    return hashlib.sha256(canonical([*parts, _environment(), _release_digest()])).hexdigest()
 
 
 def frame_digest(frame: TrainingFrame) -> str:
@@ -110,7 +120,7 @@ def _environment() -> list[str]:
 
 
 @lru_cache(maxsize=1)
-def _release() -> str:
+def _release_digest() -> str:
     """A digest of Tondo's own code that the default steps run."""
     root = Path(__file__).resolve().parents[2]
     files = (

@@ -23,8 +23,8 @@ from tondo.features.errors import BadInput, DamagedData
 from tondo.features.language.expressions import micros
 from tondo.training.package import Package, load_package
 
-_ROOM = "tondo.training."
-_PLAIN = (bool, int, str, type(None))
+_MODULE_PREFIX = "tondo.training."
+_SCALAR_TYPES = (bool, int, str, type(None))
 
 
 class ValueWriter:
@@ -43,12 +43,12 @@ class ValueWriter:
             value = value.item()
         if isinstance(value, float) and not math.isfinite(value):
             return {"float": str(value)}
-        if isinstance(value, (*_PLAIN, float)):
+        if isinstance(value, (*_SCALAR_TYPES, float)):
             return value
-        for kind, name, write in _IN_FILES:
+        for kind, name, write in _FILE_WRITERS:
             if isinstance(value, kind):
                 digest = {"digest": value.digest} if isinstance(value, Package) else {}
-                return {name: self._written(value, write), **digest}
+                return {name: self._write_file(value, write), **digest}
         if isinstance(value, tuple | list):
             return {type(value).__name__: [self.data(item) for item in value]}
         if isinstance(value, Mapping):
@@ -64,12 +64,12 @@ class ValueWriter:
         if definition is not value:
             return {"definition": definition}
         kind = type(value)
-        if not (is_dataclass(value) and kind.__module__.startswith(_ROOM)):
+        if not (is_dataclass(value) and kind.__module__.startswith(_MODULE_PREFIX)):
             raise BadInput(f"a value of type {kind.__qualname__} cannot be cached")
         parts = {part.name: self.data(getattr(value, part.name)) for part in fields(value)}
         return {"is": f"{kind.__module__}:{kind.__qualname__}", "fields": parts}
 
-    def _written(self, value: Any, write: Callable[[Path, Any], object]) -> str:
+    def _write_file(self, value: Any, write: Callable[[Path, Any], object]) -> str:
         if self._folder is None:
             raise BadInput(f"a {type(value).__name__} is too large for a setting")
         name = str(self._files)
@@ -83,7 +83,7 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
 
     Verify the files first. Raises DamagedData for data of another release.
     """
-    if isinstance(data, (*_PLAIN, float)):
+    if isinstance(data, (*_SCALAR_TYPES, float)):
         return data
 
     def read(part: Any) -> Any:
@@ -114,7 +114,7 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
         case {"definition": definition}:
             return from_data(definition)
         case {"is": kind, "fields": parts}:
-            return _object_of(kind, {name: read(part) for name, part in parts.items()})
+            return _build_dataclass(kind, {name: read(part) for name, part in parts.items()})
     raise DamagedData(f"a cached output has an unknown format: {str(data)[:80]}")
 
 
@@ -125,7 +125,7 @@ def _save_array(path: Path, value: np.ndarray[Any, Any]) -> None:
         np.save(file, value, allow_pickle=False)
 
 
-_IN_FILES: tuple[tuple[type, str, Callable[[Path, Any], object]], ...] = (
+_FILE_WRITERS: tuple[tuple[type, str, Callable[[Path, Any], object]], ...] = (
     (np.ndarray, "array", _save_array),
     (pa.Table, "table", lambda path, rows: feather.write_feather(rows, str(path), "lz4")),
     (bytes, "bytes", Path.write_bytes),
@@ -133,9 +133,11 @@ _IN_FILES: tuple[tuple[type, str, Callable[[Path, Any], object]], ...] = (
 )
 
 
-def _object_of(kind: str, parts: dict[str, Any]) -> Any:
+def _build_dataclass(kind: str, parts: dict[str, Any]) -> Any:
     module, _, name = kind.partition(":")
-    dataclass = getattr(import_module(module), name, None) if module.startswith(_ROOM) else None
+    dataclass = (
+        getattr(import_module(module), name, None) if module.startswith(_MODULE_PREFIX) else None
+    )
     if not is_dataclass(dataclass):
         raise DamagedData(f"a cached output has type {kind}, which is unknown to this release")
     return dataclass(**parts)  # type: ignore[operator]

@@ -22,11 +22,11 @@ STUDENT_OF = "student_of"
 """The student parameter that records the teacher's version."""
 SERVED_ROWS = "served_rows"
 """The student parameter that records how many served rows were used for training."""
-_SMALL: Mapping[str, Any] = {"max_depth": 5, "eta": 0.15}
+_STUDENT_PARAMETERS: Mapping[str, Any] = {"max_depth": 5, "eta": 0.15}
 _ROUNDS, _PATIENCE = 100, 10
 
 
-def why_no_student(teacher: Package) -> str:
+def distillation_blocker(teacher: Package) -> str:
     """Returns the reason that a model cannot be distilled, or "" if it can."""
     if teacher.manifest.answer.kind not in SINGLE:
         return "a student can only predict a single number"
@@ -48,14 +48,14 @@ def student(
         model,
         framework="xgboost",
         answer=model.answer_kind,
-        parameters={**_SMALL, **lineage},
+        parameters={**_STUDENT_PARAMETERS, **lineage},
         rounds=_ROUNDS,
         early_stopping=_PATIENCE,
-        train=lambda context, dataset: _distilled(context, dataset, teacher, served),
+        train=lambda context, dataset: _distill(context, dataset, teacher, served),
     )
 
 
-def _distilled(
+def _distill(
     context: RunContext, dataset: Dataset, teacher: Package, served: pa.Table | None
 ) -> FittedModel:
     from tondo.training.trainers.xgboost import LocalTrainer
@@ -65,10 +65,10 @@ def _distilled(
         for split in (dataset.train, dataset.validate)
     )
     if served is not None:
-        train = _with_served(train, dataset, teacher, served)
+        train = _add_served_rows(train, dataset, teacher, served)
     # Ranking scores are distilled as a plain regression.
     kind = "probability" if dataset.answer.kind == "probability" else "value"
-    model = replace(context.model, answer=kind, metric="", parameters=_SMALL)
+    model = replace(context.model, answer=kind, metric="", parameters=_STUDENT_PARAMETERS)
     student_dataset = replace(dataset, train=train, validate=validate, answer=Answer(kind))
     return steps.fit(replace(context, model=model, trainer=LocalTrainer()), student_dataset)
 
@@ -77,7 +77,7 @@ def _scores(teacher: Package, rows: pa.Table) -> Floats:
     return teacher.open_runtime().predict(teacher.prepare_table(rows))
 
 
-def _with_served(train: Split, dataset: Dataset, teacher: Package, served: pa.Table) -> Split:
+def _add_served_rows(train: Split, dataset: Dataset, teacher: Package, served: pa.Table) -> Split:
     """Adds served rows to the training split, skipping test rows to avoid leakage."""
     matrix = compile_table(dataset.plan, dataset.columns)(served)
     test_rows = {row.tobytes() for row in dataset.test.matrix}

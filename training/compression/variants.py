@@ -10,11 +10,11 @@ import pyarrow as pa
 from tondo.features.errors import BadInput
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
-from tondo.training.compression.distillation import student, why_no_student
+from tondo.training.compression.distillation import distillation_blocker, student
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
-from tondo.training.evaluation_page.worth import shuffled
-from tondo.training.metrics import MEASURES, RISING
+from tondo.training.evaluation_page.worth import permutation_importances
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES
 from tondo.training.package import Package
 from tondo.training.package.contributions import feature_names, inputs_of
 from tondo.training.package.memory import profile_of
@@ -24,12 +24,12 @@ from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
 ORIGINAL, PRUNED, STUDENT, INT8 = "original", "pruned", "student", "int8"
-_RESERVE = 0.5
+_PRUNING_BUDGET = 0.5
 """The fraction of the allowed loss that pruning may use, leaving a margin for the test rows."""
 _TURNS = 5
-_ALIKE = 1.1
+_TIE_RATIO = 1.1
 """Latencies within this ratio count as a tie."""
-Built = tuple[CanvasModel, Package]
+BuiltModel = tuple[CanvasModel, Package]
 """A model whose train step returns the already fitted result, and its package."""
 
 
@@ -64,21 +64,21 @@ def variants(
     model, reasons = context.model, dict[str, str]()
     dataset = (model.prepare or steps.prepare)(context)
     models = {ORIGINAL: (model, package)}
-    if pruned := _pruned(context, package, dataset.validate, max_loss * _RESERVE):
+    if pruned := _prune(context, package, dataset.validate, max_loss * _PRUNING_BUDGET):
         models[PRUNED] = pruned
     else:
         reasons[PRUNED] = "every column is needed"
-    if reason := why_no_student(package):
+    if reason := distillation_blocker(package):
         reasons[STUDENT] = reason
     else:
         student_model = student(pruned[0] if pruned else model, version, package, served)
-        models[STUDENT] = _built(context, student_model, STUDENT)
+        models[STUDENT] = _build_variant(context, student_model, STUDENT)
     if package.manifest.framework == "torch":
         try:
-            models[INT8] = _in_int8(context, *(pruned or (model, package)))
+            models[INT8] = _build_int8(context, *(pruned or (model, package)))
         except BadInput as error:
             reasons[INT8] = error.what
-    return _measured(models, dataset.test), reasons
+    return _measure_variants(models, dataset.test), reasons
 
 
 def choose(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
@@ -89,7 +89,7 @@ def choose(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
     """
     eligible = [variant for variant in variants if variant.loss <= max_loss]
     fastest = min(variant.profile["row_us"] for variant in eligible)
-    tied = [variant for variant in eligible if variant.profile["row_us"] <= fastest * _ALIKE]
+    tied = [variant for variant in eligible if variant.profile["row_us"] <= fastest * _TIE_RATIO]
     best = min(tied, key=lambda variant: (variant.columns, variant.profile["package_bytes"]))
     limit = f"within {max_loss:.3g} of the original's {best.model.metric}"
     if best.name != ORIGINAL:
@@ -99,11 +99,11 @@ def choose(variants: Sequence[Variant], max_loss: float) -> tuple[Variant, str]:
     return best, f"the original stays: no variant {limit} is cheaper"
 
 
-def _measured(models: Mapping[str, Built], test: Split) -> list[Variant]:
+def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Variant]:
     """Measures the models in interleaved passes, to even out noise from other processes."""
     packages = [package for _, package in models.values()]
     passes = [[profile_of(package) for package in packages] for _ in range(_TURNS)]
-    values = [_value(package, test) for package in packages]
+    values = [_primary_metric(package, test) for package in packages]
     return [
         Variant(
             name=name,
@@ -119,25 +119,25 @@ def _measured(models: Mapping[str, Built], test: Split) -> list[Variant]:
     ]
 
 
-def _pruned(
+def _prune(
     context: RunContext, package: Package, validate: Split, max_loss: float
-) -> Built | None:
+) -> BuiltModel | None:
     """Drops as many columns as ``max_loss`` allows on the validation rows, using bisection."""
-    model, baseline = context.model, _value(package, validate)
-    names, best = _least_first(package, validate), None
+    model, baseline = context.model, _primary_metric(package, validate)
+    names, best = _columns_by_importance(package, validate), None
     safe_count, too_many = 0, len(names)
     while too_many - safe_count > 1:
         count = (safe_count + too_many) // 2
         candidate = replace(model, without=(*model.without, *names[:count]))
-        built = _built(context, candidate, f"without {count} columns")
-        if _loss(model.metric, baseline, _value(built[1], validate)) <= max_loss:
+        built = _build_variant(context, candidate, f"without {count} columns")
+        if _loss(model.metric, baseline, _primary_metric(built[1], validate)) <= max_loss:
             safe_count, best = count, built
         else:
             too_many = count
     return best
 
 
-def _least_first(package: Package, split: Split) -> list[str]:
+def _columns_by_importance(package: Package, split: Split) -> list[str]:
     """Returns the column names in ascending order of permutation importance.
 
     The list is empty if importance cannot be measured or there is only one column.
@@ -145,7 +145,7 @@ def _least_first(package: Package, split: Split) -> list[str]:
     if len(package.manifest.columns) < 2:
         return []
     runtime, matrix = package.open_runtime(), package.prepare_table(split.table)
-    losses = shuffled(
+    losses = permutation_importances(
         package.manifest.answer,
         runtime,
         matrix,
@@ -158,20 +158,20 @@ def _least_first(package: Package, split: Split) -> list[str]:
     return [name for _, name in order] if len(order) == len(losses) else []
 
 
-def _in_int8(context: RunContext, model: CanvasModel, package: Package) -> Built:
+def _build_int8(context: RunContext, model: CanvasModel, package: Package) -> BuiltModel:
     """Quantizes a package's network to 8-bit weights, without retraining."""
-    from tondo.training.trainers.networks import quantized
+    from tondo.training.trainers.networks import quantize_network
 
     manifest, content = package.manifest, (package.path / FILES["torch"]).read_bytes()
-    fitted = quantized(
+    fitted = quantize_network(
         FittedModel(content, 0, {}, 0.0, manifest.framework, manifest.framework_version)
     )
     parameters = {**model.parameters, "int8": True}
     int8 = replace(model, parameters=parameters, train=lambda context, dataset: fitted)
-    return _built(context, int8, INT8)
+    return _build_variant(context, int8, INT8)
 
 
-def _built(context: RunContext, model: CanvasModel, name: str) -> Built:
+def _build_variant(context: RunContext, model: CanvasModel, name: str) -> BuiltModel:
     context.report(Progress(name))
     suffix = name.replace(" ", "-")
     run, folder = f"{context.run_id}-{suffix}", context.folder / suffix
@@ -182,7 +182,7 @@ def _built(context: RunContext, model: CanvasModel, name: str) -> Built:
     return replace(model, train=lambda context, dataset: fitted), package
 
 
-def _value(package: Package, split: Split) -> float:
+def _primary_metric(package: Package, split: Split) -> float:
     answer, metric = package.manifest.answer, package.manifest.primary_metric
     score = package.open_runtime().predict(package.prepare_table(split.table))
     value = MEASURES[answer.kind][metric](outcomes(split, score), answer)
@@ -192,4 +192,4 @@ def _value(package: Package, split: Split) -> float:
 
 
 def _loss(metric: str, before: float, after: float) -> float:
-    return before - after if metric in RISING else after - before
+    return before - after if metric in HIGHER_IS_BETTER else after - before

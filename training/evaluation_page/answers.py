@@ -14,14 +14,14 @@ from tondo.training.package.arrays import Floats, Ints
 from tondo.training.scores import BINS, calibration
 
 OTHERS = "all others"
-_MOST_CLASSES = 12
+_MAX_CLASSES = 12
 _BARS = 31
-_PLACES = 10
+_TOP_RANKS = 10
 
 
-def details(rows: Outcomes, answer: Answer) -> AnswerSections:
+def output_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the section data for an output type, ignoring rows without a prediction."""
-    build_sections = _SHOWN.get(answer.kind)
+    build_sections = _SECTION_BUILDERS.get(answer.kind)
     if build_sections is None or not len(rows.label):
         return {}
     valid_rows = np.flatnonzero(np.isfinite(rows.parts).all(axis=1))
@@ -40,7 +40,7 @@ def _classes(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Builds the confusion matrix, merging the rarest classes if there are too many."""
     actual, predicted = rows.label.astype(int), rows.parts.argmax(axis=1)
     count = np.bincount(actual[actual >= 0], minlength=len(answer.names))
-    top_classes = np.sort(np.argsort(-count, kind="stable")[:_MOST_CLASSES])
+    top_classes = np.sort(np.argsort(-count, kind="stable")[:_MAX_CLASSES])
     index = np.full(len(answer.names) + 1, len(top_classes))  # last entry: unseen classes
     index[top_classes] = np.arange(len(top_classes))
     matrix = np.zeros((len(top_classes) + 1, len(top_classes) + 1), dtype=int)
@@ -96,8 +96,8 @@ def _ranking(rows: Outcomes, answer: Answer) -> AnswerSections:
             [rank + 1, ranked, best]
             for rank, (ranked, best) in enumerate(
                 zip(
-                    _mean_by_place(group, rows.score, rows.label),
-                    _mean_by_place(group, rows.label, rows.label),
+                    _mean_by_rank(group, rows.score, rows.label),
+                    _mean_by_rank(group, rows.label, rows.label),
                     strict=True,
                 )
             )
@@ -105,16 +105,16 @@ def _ranking(rows: Outcomes, answer: Answer) -> AnswerSections:
     }
 
 
-def _mean_by_place(group: Ints, key: Floats, label: Floats) -> list[float]:
+def _mean_by_rank(group: Ints, key: Floats, label: Floats) -> list[float]:
     order = np.lexsort((-key, group))
     _, starts, member = np.unique(group[order], return_index=True, return_inverse=True)
     rank = np.arange(len(order)) - starts[member]
-    is_top = rank < _PLACES
+    is_top = rank < _TOP_RANKS
     sums = np.bincount(rank[is_top], label[order][is_top])
     return [float(value) for value in sums / np.bincount(rank[is_top])]
 
 
-_SHOWN: Mapping[str, Callable[[Outcomes, Answer], AnswerSections]] = {
+_SECTION_BUILDERS: Mapping[str, Callable[[Outcomes, Answer], AnswerSections]] = {
     "probability": _probability,
     "classes": _classes,
     "value": _values,

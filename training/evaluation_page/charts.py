@@ -71,11 +71,11 @@ class Chart:
 
     def across(self, value: float) -> float:
         """Converts a value to an SVG x coordinate."""
-        return _place(value, self.x, _LEFT, _RIGHT)
+        return _to_coordinate(value, self.x, _LEFT, _RIGHT)
 
     def up(self, value: float) -> float:
         """Converts a value to an SVG y coordinate."""
-        return _place(value, self.y, _BOTTOM, _TOP)
+        return _to_coordinate(value, self.y, _BOTTOM, _TOP)
 
     def path(self, series: Series) -> str:
         """Returns the SVG path through a series' points."""
@@ -88,7 +88,7 @@ class Chart:
         return round((_RIGHT - _LEFT) / (count + 1) * 0.86, 1)
 
 
-def axis_of(label: str, values: Sequence[float], *, is_share: bool = False) -> Axis:
+def fit_axis(label: str, values: Sequence[float], *, is_share: bool = False) -> Axis:
     """Returns an axis that covers the values, with a little padding."""
     low, high = min(values), max(values)
     padding = (high - low) * 0.05 or abs(high) * 0.1 or 1.0
@@ -96,6 +96,6 @@ def axis_of(label: str, values: Sequence[float], *, is_share: bool = False) -> A
     return Axis(label, lowest, min(1.0, high + padding) if is_share else high + padding, is_share)
 
 
-def _place(value: float, axis: Axis, start: int, end: int) -> float:
+def _to_coordinate(value: float, axis: Axis, start: int, end: int) -> float:
     fraction = (value - axis.low) / (axis.high - axis.low)
     return round(start + min(1.0, max(0.0, fraction)) * (end - start), 1)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
-from tondo.training.evaluation_page.charts import Axis, Chart, Mark, Series, axis_of
+from tondo.training.evaluation_page.charts import Axis, Chart, Mark, Series, fit_axis
 from tondo.training.evaluation_page.results import PageNumbers, TargetErrors
 
-_MOST_CURVES = 2
+_MAX_CURVES = 2
 _METRICS = {
     "auc": ("AUC", "how often a positive row gets a higher score than a negative row: "
             "0.5 is chance, 1 is perfect"),
@@ -32,7 +32,7 @@ _METRICS = {
 def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
     """Yields the charts for the model's output type."""
     if "points" in numbers:
-        yield from _ranked(numbers["points"])
+        yield from _roc_and_pr_charts(numbers["points"])
     if "calibration" in numbers:
         yield _calibration(numbers["calibration"])
     for errors in numbers.get("errors", ()):
@@ -40,28 +40,28 @@ def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
     if "coverage" in numbers:
         yield _coverage(numbers["coverage"])
     if "places" in numbers:
-        yield _places(numbers["places"])
+        yield _rank_chart(numbers["places"])
 
 
 def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
     """Yields learning curves for the validation metrics."""
     names = sorted(numbers["curve"], key=lambda name: name != numbers["metric"])
-    for name in names[:_MOST_CURVES]:
+    for name in names[:_MAX_CURVES]:
         values = enumerate(numbers["curve"][name], 1)
         points = [(float(k), value) for k, value in values if value is not None]
-        title, _ = words_of(name)
+        title, _ = describe_metric(name)
         if len(points) > 1:
             yield Chart(
                 f"{title} by round",
                 Axis("round", 0.0, points[-1][0]),
-                axis_of(title, [y for _, y in points]),
+                fit_axis(title, [y for _, y in points]),
                 [Series("validation rows", points)],
                 "The model keeps the rounds up to the line: after it, more training did not help.",
                 [Mark(numbers["best_round"] + 1.0)],
             )
 
 
-def _ranked(points: list[list[float]]) -> Iterator[Chart]:
+def _roc_and_pr_charts(points: list[list[float]]) -> Iterator[Chart]:
     _, positive, negative = points[-1]
     roc = [(alarms / negative, hits / positive) for _, hits, alarms in points]
     yield Chart(
@@ -85,7 +85,7 @@ def _ranked(points: list[list[float]]) -> Iterator[Chart]:
 
 def _calibration(bins: list[list[float]]) -> Chart:
     points = [(predicted, observed) for predicted, observed, _ in bins]
-    axis = axis_of("", [0.0, *(value for point in points for value in point)], is_share=True)
+    axis = fit_axis("", [0.0, *(value for point in points for value in point)], is_share=True)
     return Chart(
         "Calibration",
         Axis("predicted probability", 0.0, axis.high, is_share=True),
@@ -101,7 +101,7 @@ def _calibration(bins: list[list[float]]) -> Chart:
 def _errors(errors: TargetErrors) -> Iterator[Chart]:
     suffix = f" of {errors['name']}" if errors["name"] else ""
     points = [(predicted, actual) for predicted, actual, _ in errors["groups"]]
-    axis = axis_of("", [value for point in points for value in point])
+    axis = fit_axis("", [value for point in points for value in point])
     ends = [(axis.low, axis.low), (axis.high, axis.high)]
     yield Chart(
         f"Predicted and actual values{suffix}",
@@ -139,12 +139,12 @@ def _coverage(levels: list[list[float]]) -> Chart:
     )
 
 
-def _places(ranks: list[list[float]]) -> Chart:
+def _rank_chart(ranks: list[list[float]]) -> Chart:
     ranked, best = ([(row[0], row[k]) for row in ranks] for k in (1, 2))
     return Chart(
         "Relevance by rank",
         Axis("rank", 1.0, max(2.0, float(len(ranks)))),
-        axis_of("mean label", [0.0, *(y for _, y in best)]),
+        fit_axis("mean label", [0.0, *(y for _, y in best)]),
         [
             Series("best order", best, "reference"),
             Series("this model", ranked, dots=True),
@@ -153,6 +153,6 @@ def _places(ranks: list[list[float]]) -> Chart:
     )
 
 
-def words_of(metric: str) -> tuple[str, str]:
+def describe_metric(metric: str) -> tuple[str, str]:
     """Returns a metric's title and description. Custom metrics have no description."""
     return _METRICS.get(metric, (metric, ""))

@@ -11,33 +11,33 @@ from tondo.features.errors import BadInput
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation import Evaluation, outcomes, segment_rows
-from tondo.training.evaluation_page.answers import details
+from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.remarks import remarks
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
-from tondo.training.evaluation_page.worth import worth
-from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.evaluation_page.worth import feature_importances
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 from tondo.training.package.contributions import unit_of
 from tondo.training.promotion import Decision, Promote
-from tondo.training.retrieval import items_of, judged
+from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.trainers.port import FittedModel
 
 FORMAT = 1
-_ENOUGH_ROWS = 2_000
+_SAMPLE_ROWS = 2_000
 _DRAWS = 100
-_MOST_ROWS, _LEAST_ROWS, _CELLS = 5_000, 500, 50_000
+_MAX_ROWS, _MIN_ROWS, _MAX_CELLS = 5_000, 500, 50_000
 """Size limits for each bootstrap sample. The interval is then scaled to the full row count."""
-_NORMAL = 1.96
+_Z_95 = 1.96
 
 
 def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeasurements:
     """Measures a package's margins of error, feature importance and other page details."""
-    runtime, answer = judged(package, items_of(dataset)), dataset.answer
+    runtime, answer = evaluation_runtime(package, retrieval_items(dataset)), dataset.answer
     splits = dataset.read_by(package).splits()
     test = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
-    samples = {k: _some(splits[k]) for k in ("train", "validate")}
+    samples = {k: _sample_split(splits[k]) for k in ("train", "validate")}
     scored = {k: outcomes(sample, runtime.predict(sample.matrix)) for k, sample in samples.items()}
     return {
         "rows": {k: len(split.label) for k, split in splits.items()},
@@ -47,10 +47,12 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
             for k, rows in (scored | {"test": test}).items()
         },
         "segments": _segments(model, dataset, test),
-        "features": worth(package, runtime, splits["test"].matrix, test, model.metric),
+        "features": feature_importances(
+            package, runtime, splits["test"].matrix, test, model.metric
+        ),
         "unit": unit_of(package),
         "remarks": remarks(model, dataset, package),
-        **details(test, answer),
+        **output_sections(test, answer),
     }
 
 
@@ -70,7 +72,7 @@ def page_numbers(
         **measurements,
         "answer": package.manifest.answer.data(),
         "metric": model.metric,
-        "rising": sorted(RISING),
+        "rising": sorted(HIGHER_IS_BETTER),
         "promote": isinstance(decision, Promote),
         "why": decision.why,
         "metrics": [(m.name, m.split, m.segment, m.value) for m in evaluation.metrics],
@@ -81,9 +83,9 @@ def page_numbers(
     }
 
 
-def _some(split: Split) -> Split:
+def _sample_split(split: Split) -> Split:
     """Samples enough rows to estimate a margin of error. Ranking splits are not sampled."""
-    step = len(split.label) // _ENOUGH_ROWS
+    step = len(split.label) // _SAMPLE_ROWS
     if step < 2 or split.group is not None:
         return split
     return Split(split.table, split.matrix[::step], split.label[::step])
@@ -118,7 +120,7 @@ def margins(
     Ranking groups are resampled as a unit. If ``rows`` is a sample, ``of`` is the total row count.
     The margin is None for a metric that is undefined on these rows.
     """
-    draw, fraction = _drawn(rows, np.random.default_rng(0))
+    draw, fraction = _row_sampler(rows, np.random.default_rng(0))
     fraction *= len(rows.label) / (of or len(rows.label))
     formulas = {k: v for k, v in MEASURES[answer.kind].items() if not metrics or k in metrics}
     samples = [draw() for _ in range(_DRAWS)] if formulas else []
@@ -128,7 +130,7 @@ def margins(
         estimates = [value for value in values if value is not None]
         is_determined = bool(estimates) and np.isfinite(estimates).all()
         widths[name] = (
-            float(np.std(estimates) * np.sqrt(fraction) * _NORMAL) if is_determined else None
+            float(np.std(estimates) * np.sqrt(fraction) * _Z_95) if is_determined else None
         )
     return widths
 
@@ -139,7 +141,9 @@ def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[f
     The bootstrap is paired, because a row that is hard for one model is hard for both.
     """
     formula = MEASURES[answer.kind][metric]
-    (draw_a, fraction), (draw_b, _) = (_drawn(each, np.random.default_rng(0)) for each in (a, b))
+    (draw_a, fraction), (draw_b, _) = (
+        _row_sampler(each, np.random.default_rng(0)) for each in (a, b)
+    )
     pairs = [(formula(draw_a(), answer), formula(draw_b(), answer)) for _ in range(_DRAWS)]
     deltas = [
         value_b - value_a
@@ -149,24 +153,26 @@ def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[f
     overall = formula(a, answer), formula(b, answer)
     if overall[0] is None or overall[1] is None or not deltas:
         raise BadInput(f"{metric} cannot be measured on these rows", "Use different rows.")
-    return overall[1] - overall[0], float(np.std(deltas) * np.sqrt(fraction) * _NORMAL)
+    return overall[1] - overall[0], float(np.std(deltas) * np.sqrt(fraction) * _Z_95)
 
 
-def _drawn(rows: Outcomes, random: np.random.Generator) -> tuple[Callable[[], Outcomes], float]:
+def _row_sampler(
+    rows: Outcomes, random: np.random.Generator
+) -> tuple[Callable[[], Outcomes], float]:
     """Returns a function that samples rows with replacement, and the fraction it samples."""
     if rows.group is not None:
-        return _drawn_groups(rows, rows.group, random)
+        return _group_sampler(rows, rows.group, random)
     count = len(rows.label)
-    size = min(count, max(_LEAST_ROWS, min(_MOST_ROWS, _CELLS // rows.parts.shape[1])))
+    size = min(count, max(_MIN_ROWS, min(_MAX_ROWS, _MAX_CELLS // rows.parts.shape[1])))
     return lambda: rows.take(random.integers(0, count, size)), size / count
 
 
-def _drawn_groups(
+def _group_sampler(
     rows: Outcomes, group: Ints, random: np.random.Generator
 ) -> tuple[Callable[[], Outcomes], float]:
     _, group_index, sizes = np.unique(group, return_inverse=True, return_counts=True)
     members = np.split(np.argsort(group_index, kind="stable"), np.cumsum(sizes)[:-1])
-    size = min(len(members), _LEAST_ROWS)
+    size = min(len(members), _MIN_ROWS)
 
     def draw() -> Outcomes:
         chosen = random.integers(0, len(members), size)

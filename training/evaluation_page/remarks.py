@@ -12,26 +12,26 @@ from tondo.features.definitions.facts import ARRIVED
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
-from tondo.training.leaks import TOO_GOOD, leak
+from tondo.training.leaks import LEAK_THRESHOLD, describe_leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of
 from tondo.training.package.own_code.main import NUMBER
-from tondo.training.package.own_code.values import coding, kinds_of
+from tondo.training.package.own_code.values import drift_encoder, kinds_of
 from tondo.training.precision import lost_label_precision, lost_precision
 from tondo.training.target_remarks import decisive_row_remarks
 
-_ENOUGH_ROWS = 5_000
-_FEW_ROWS = 200
-_SAME = 0.995
+_SAMPLE_ROWS = 5_000
+_MIN_TEST_ROWS = 200
+_NEAR_PERFECT = 0.995
 
 
 def remarks(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]:
     """Returns warnings about suspicious features, periods and labels."""
     return [
-        *_of_features(dataset, package),
-        *_of_times(model, dataset),
-        *_of_labels(dataset),
+        *_feature_warnings(dataset, package),
+        *_overlap_warnings(model, dataset),
+        *_label_warnings(dataset),
     ]
 
 
@@ -40,14 +40,14 @@ def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
     if not package.has_own_code:
         return dataset.read_by(package)
     columns = package.manifest.columns
-    numbers = coding(package.plan, columns)
+    numbers = drift_encoder(package.plan, columns)
     return dataset.reading(columns, lambda part: numbers(package.prepare_table(part.table)))
 
 
-def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
+def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
     dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
-    sample = slice(None, None, max(1, len(train.label) // _ENOUGH_ROWS))
+    sample = slice(None, None, max(1, len(train.label) // _SAMPLE_ROWS))
     outcome = train.label[sample].reshape(len(train.label[sample]), -1)
     if dataset.answer.kind == "classes":
         outcome = (outcome == np.arange(len(dataset.answer.names))).astype(np.float64)
@@ -62,32 +62,32 @@ def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
         ):
             yield warning
         else:
-            yield from _of_values(name, {k: s.matrix[:, span] for k, s in splits.items()})
+            yield from _value_warnings(name, {k: s.matrix[:, span] for k, s in splits.items()})
         values = train.matrix[sample, span]
         # Historical features are point-in-time correct, so only near-perfect ones are suspect.
-        limit = TOO_GOOD if name.partition(":")[0] in request_views else _SAME
+        limit = LEAK_THRESHOLD if name.partition(":")[0] in request_views else _NEAR_PERFECT
         if values.shape[1] != 1:
             continue
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
-        if warning := leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
+        if warning := describe_leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
             yield (
                 f"{warning}. Is it known before the outcome is? If not, the model will be far "
                 "worse in production than here."
             )
 
 
-def _of_values(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
+def _value_warnings(name: str, values: Mapping[str, Matrix]) -> Iterator[str]:
     """Warns if a feature is missing or constant throughout any split."""
     missing = [split for split, rows in values.items() if np.isnan(rows).all()]
     if missing:
-        yield f"{name} is missing in all rows for {_listed(missing)}."
+        yield f"{name} is missing in all rows for {_format_names(missing)}."
         return
     constant = [split for split, rows in values.items() if (rows == rows[0]).all()]
     if constant:
-        yield f"{name} has the same value in all rows for {_listed(constant)}."
+        yield f"{name} has the same value in all rows for {_format_names(constant)}."
 
 
-def _of_times(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
+def _overlap_warnings(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
     if model.spine.time == ARRIVED:
         return
     train, test = (_span(split, model.spine.time) for split in (dataset.train, dataset.test))
@@ -106,9 +106,9 @@ def _span(split: Split, time: str) -> tuple[int, int] | None:
     return None if low is None or high is None else (low, high)
 
 
-def _of_labels(dataset: Dataset) -> Iterator[str]:
+def _label_warnings(dataset: Dataset) -> Iterator[str]:
     test, answer = dataset.test.label, dataset.answer
-    if len(test) < _FEW_ROWS:
+    if len(test) < _MIN_TEST_ROWS:
         yield f"There are only {len(test):,} test rows, so all metrics are rough estimates."
     else:
         yield from decisive_row_remarks(answer.kind, test)
@@ -121,12 +121,12 @@ def _of_labels(dataset: Dataset) -> Iterator[str]:
     for name, split in dataset.splits().items():
         absent = [c for k, c in enumerate(answer.names) if not (split.label == k).any()]
         if absent:
-            yield f"No row in the {name} split has the class {_listed(absent)}."
+            yield f"No row in the {name} split has the class {_format_names(absent)}."
     unseen = int((test < 0).sum())
     if unseen:
         yield f"{unseen:,} test rows have a class that the model never saw and cannot predict."
 
 
-def _listed(names: list[str]) -> str:
+def _format_names(names: list[str]) -> str:
     items = names if len(names) <= 5 else [*names[:5], f"{len(names) - 5} more"]
     return items[0] if len(items) == 1 else f"{', '.join(items[:-1])} and {items[-1]}"

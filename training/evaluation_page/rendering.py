@@ -12,10 +12,14 @@ import jinja2
 
 from tondo.features.errors import DamagedData
 from tondo.training.elsewhere import IMPORTED, UNTIL
-from tondo.training.evaluation_page.drawing import answer_charts, learning_charts, words_of
+from tondo.training.evaluation_page.drawing import answer_charts, describe_metric, learning_charts
 from tondo.training.evaluation_page.numbers import FORMAT
 from tondo.training.evaluation_page.results import FeatureImportance, PageNumbers
-from tondo.training.evaluation_page.thresholds import Costs, by_ratio, table
+from tondo.training.evaluation_page.thresholds import (
+    Costs,
+    best_thresholds_by_ratio,
+    threshold_table,
+)
 from tondo.training.gallery import ModelVersion
 from tondo.training.splits import ENDS
 
@@ -30,7 +34,7 @@ def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = No
             "Upgrade Tondo if it was created by a newer release.",
         )
     costs, points = costs or Costs(), numbers.get("points")
-    title = words_of(numbers["metric"])[0]
+    title = describe_metric(numbers["metric"])[0]
     page = {
         **numbers,
         "version": version,
@@ -40,14 +44,14 @@ def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = No
         "charts": list(answer_charts(numbers)),
         "learning": list(learning_charts(numbers)),
         "costs": costs,
-        "thresholds": table(points, costs) if points else [],
-        "ratios": by_ratio(points) if points else [],
+        "thresholds": threshold_table(points, costs) if points else [],
+        "ratios": best_thresholds_by_ratio(points) if points else [],
         "segments": _segments(numbers),
-        "about": _about(numbers, version),
+        "about": _lineage_fields(numbers, version),
         "imported": version.lineage.parameters.get(IMPORTED, ""),
         "learned_until": version.lineage.parameters.get(UNTIL, ""),
-        **_of_parts(numbers),
-        **_of_features(numbers["features"]),
+        **_per_output_context(numbers),
+        **_feature_context(numbers["features"]),
     }
     return template(Path(__file__).with_name("page.html")).render(page)
 
@@ -60,8 +64,9 @@ def template(path: Path) -> jinja2.Template:
         loader=loader, autoescape=True, trim_blocks=True, lstrip_blocks=True
     )
     environment.filters.update(
-        short=_short, rough=_rough, percent=_percent, threshold=_threshold, count=_count, of=_of,
-        sentence=_sentence,
+        short=_format_number, rough=_format_rounded, percent=_percent, threshold=_threshold,
+        count=_count, of=_bar_length,
+        sentence=_add_period,
     )  # fmt: skip
     return environment.get_template(path.name)
 
@@ -71,7 +76,7 @@ def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
     rows: dict[str, dict[str, object]] = {}
     for name, split, segment, value in numbers["metrics"]:
         if not segment:
-            title, meaning = words_of(name)
+            title, meaning = describe_metric(name)
             rows.setdefault(name, {"name": name, "title": title, "meaning": meaning})[split] = value
     defaults = {"test": None, "validate": None, "train": None}
     return [
@@ -80,7 +85,7 @@ def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
     ]
 
 
-def _of_parts(numbers: PageNumbers) -> dict[str, object]:
+def _per_output_context(numbers: PageNumbers) -> dict[str, object]:
     """The metrics of each class, target or quantile."""
     parts: dict[str, dict[str, object]] = {}
     title = ""
@@ -102,7 +107,7 @@ def _segments(numbers: PageNumbers) -> list[dict[str, object]]:
     return list(segments.values())
 
 
-def _of_features(features: Sequence[FeatureImportance]) -> dict[str, object]:
+def _feature_context(features: Sequence[FeatureImportance]) -> dict[str, object]:
     """Returns the template context for the features, most important first."""
     keys: Final = ("permutation", "shap", "gain")
     maximum = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
@@ -117,7 +122,7 @@ def _of_features(features: Sequence[FeatureImportance]) -> dict[str, object]:
     }
 
 
-def _about(numbers: PageNumbers, version: ModelVersion) -> dict[str, str]:
+def _lineage_fields(numbers: PageNumbers, version: ModelVersion) -> dict[str, str]:
     lineage = version.lineage
     created = datetime.fromtimestamp(version.created_at / 1e6, UTC)
     periods = {
@@ -142,7 +147,7 @@ def _about(numbers: PageNumbers, version: ModelVersion) -> dict[str, str]:
     return {name: value for name, value in fields.items() if value}
 
 
-def _short(value: float | None) -> str:
+def _format_number(value: float | None) -> str:
     """Formats a number with about four significant digits."""
     if value is None:
         return "–"
@@ -153,7 +158,7 @@ def _short(value: float | None) -> str:
     return f"{value:,.{digits}f}"
 
 
-def _rough(value: float | None) -> str:
+def _format_rounded(value: float | None) -> str:
     """Formats a number with three significant digits and at most four decimal places."""
     if value is None:
         return "–"
@@ -174,11 +179,11 @@ def _count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def _of(value: float | None, maximum: float) -> float:
+def _bar_length(value: float | None, maximum: float) -> float:
     """Returns a bar's length as a percentage of the longest bar."""
     return round(100 * max(0.0, value or 0.0) / maximum, 1) if maximum > 0 else 0.0
 
 
-def _sentence(text: str) -> str:
+def _add_period(text: str) -> str:
     """Adds a final period. Does not capitalize, because metric names are lower case."""
     return text if text.endswith((".", "!", "?")) else f"{text}."

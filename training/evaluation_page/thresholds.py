@@ -11,7 +11,7 @@ import numpy as np
 from tondo.training.package.arrays import Floats
 
 _POINTS = 120
-_SHARES = (0.001, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1.0)
+_FLAGGED_FRACTIONS = (0.001, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1.0)
 RATIOS = (1, 2, 5, 10, 20, 50, 100)
 """The ratios of miss cost to false alarm cost that the page shows."""
 
@@ -40,27 +40,32 @@ def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
     return [[None, 0.0, 0.0], *points.tolist()]
 
 
-def table(points: Sequence[Sequence[float]], costs: Costs) -> list[dict[str, Any]]:
+def threshold_table(points: Sequence[Sequence[float]], costs: Costs) -> list[dict[str, Any]]:
     """Returns metrics for a selection of thresholds, marking the cheapest with ``is_best``."""
-    rows = [_consequences(point, points[-1], costs) for point in points]
+    rows = [_threshold_metrics(point, points[-1], costs) for point in points]
     best = min(range(len(rows)), key=lambda index: rows[index]["cost"])
     flagged = np.array([row["flagged"] for row in rows])
-    chosen = {best, *(int(np.abs(flagged - fraction).argmin()) for fraction in _SHARES)} - {0}
+    chosen = {
+        best,
+        *(int(np.abs(flagged - fraction).argmin()) for fraction in _FLAGGED_FRACTIONS),
+    } - {0}
     if best == 0:
         chosen.add(0)
     return [{**rows[index], "is_best": index == best} for index in sorted(chosen)]
 
 
-def by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
+def best_thresholds_by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
     """Returns the cheapest threshold for each cost ratio in ``RATIOS``."""
     cheapest = []
     for ratio in RATIOS:
-        rows = [_consequences(point, points[-1], Costs(1.0, ratio)) for point in points]
+        rows = [_threshold_metrics(point, points[-1], Costs(1.0, ratio)) for point in points]
         cheapest.append({"ratio": ratio, **min(rows, key=lambda row: float(row["cost"]))})
     return cheapest
 
 
-def _consequences(point: Sequence[float], last: Sequence[float], costs: Costs) -> dict[str, Any]:
+def _threshold_metrics(
+    point: Sequence[float], last: Sequence[float], costs: Costs
+) -> dict[str, Any]:
     threshold, hits, alarms = point
     _, positive, negative = last
     rows = positive + negative

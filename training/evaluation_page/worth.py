@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from tondo.training.evaluation_page.results import FeatureImportance
-from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
@@ -21,14 +21,14 @@ from tondo.training.package.contributions import (
 )
 
 _SHUFFLES = 3
-_MOST_ROWS, _LEAST_ROWS, _SHAP_ROWS = 5_000, 200, 500
-_SECONDS = 10.0
+_MAX_ROWS, _MIN_ROWS, _SHAP_ROWS = 5_000, 200, 500
+_TIME_BUDGET_S = 10.0
 """The time for all shuffles; slower models are measured on fewer rows, or not at all."""
-_CLEAR = 0.3
+_MIN_CORRELATION = 0.3
 """The minimum correlation between a feature and its SHAP values to report a direction."""
 
 
-def worth(
+def feature_importances(
     package: Package, runtime: Runtime, matrix: Matrix, rows: Outcomes, metric: str
 ) -> list[FeatureImportance]:
     """Returns the importance of each model column; a measure is None if it is unavailable.
@@ -38,8 +38,10 @@ def worth(
     ``direction`` says whether higher values raise the score.
     """
     columns = inputs_of(package)
-    losses = shuffled(package.manifest.answer, runtime, matrix, rows, metric, columns)
-    tree_gains, shap, directions = _of_trees(package, runtime, matrix, columns)
+    losses = permutation_importances(
+        package.manifest.answer, runtime, matrix, rows, metric, columns
+    )
+    tree_gains, shap, directions = _tree_importances(package, runtime, matrix, columns)
     parts = zip(feature_names(package), tree_gains, losses, shap, directions, strict=True)
     return [
         {"name": name, "gain": gain, "permutation": loss, "shap": effect, "direction": direction}
@@ -47,7 +49,7 @@ def worth(
     ]
 
 
-def shuffled(
+def permutation_importances(
     answer: Answer,
     runtime: Runtime,
     matrix: Matrix,
@@ -57,11 +59,11 @@ def shuffled(
 ) -> Sequence[float | None]:
     """Returns each column's permutation importance, or None if it cannot be measured."""
     formula, random = MEASURES[answer.kind].get(metric), np.random.default_rng(0)
-    count = _affordable(runtime, matrix, len(columns))
+    count = _sample_size(runtime, matrix, len(columns))
     unknown = [None] * len(columns)
     if formula is None or not count:
         return unknown
-    chosen = _some(rows, count, random)
+    chosen = _sample_indexes(rows, count, random)
     sample, outcomes = matrix[chosen], rows.take(chosen)
     before = formula(Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer)
     if before is None:
@@ -74,12 +76,14 @@ def shuffled(
             after = formula(
                 Outcomes(outcomes.label, runtime.predict(permuted), outcomes.group), answer
             )
-            losses.append(before - (after or 0.0) if metric in RISING else (after or 0.0) - before)
+            losses.append(
+                before - (after or 0.0) if metric in HIGHER_IS_BETTER else (after or 0.0) - before
+            )
         importances.append(float(np.mean(losses)))
     return importances
 
 
-def _some(rows: Outcomes, count: int, random: np.random.Generator) -> Any:
+def _sample_indexes(rows: Outcomes, count: int, random: np.random.Generator) -> Any:
     """Returns the indexes of a random sample of rows, keeping ranking groups together."""
     total = len(rows.label)
     if rows.group is None:
@@ -88,17 +92,17 @@ def _some(rows: Outcomes, count: int, random: np.random.Generator) -> Any:
     return np.flatnonzero(np.isin(rows.group, groups[: max(1, len(groups) * count // total)]))
 
 
-def _affordable(runtime: Runtime, matrix: Matrix, columns: int) -> int:
+def _sample_size(runtime: Runtime, matrix: Matrix, columns: int) -> int:
     """Returns the sample size that fits the time budget, or 0 if it is too small to be useful."""
-    sample = matrix[:_LEAST_ROWS]
+    sample = matrix[:_MIN_ROWS]
     started = time.perf_counter()
     runtime.predict(sample)
     seconds = (time.perf_counter() - started) / len(sample)
-    count = min(len(matrix), _MOST_ROWS, int(_SECONDS / (seconds * columns * _SHUFFLES)))
-    return count if count >= min(_LEAST_ROWS, len(matrix)) else 0
+    count = min(len(matrix), _MAX_ROWS, int(_TIME_BUDGET_S / (seconds * columns * _SHUFFLES)))
+    return count if count >= min(_MIN_ROWS, len(matrix)) else 0
 
 
-def _of_trees(
+def _tree_importances(
     package: Package, runtime: Runtime, matrix: Matrix, columns: Sequence[slice]
 ) -> tuple[Sequence[float | None], Sequence[float | None], Sequence[str]]:
     """Returns gains, SHAP values and directions, which are only fast enough for tree models."""
@@ -123,6 +127,6 @@ def _direction(values: Matrix, effects: Floats) -> str:
     if not is_present.any() or np.ptp(column[is_present]) == 0 or np.ptp(effects[is_present]) == 0:
         return ""
     correlation = float(np.corrcoef(column[is_present], effects[is_present])[0, 1])
-    if abs(correlation) < _CLEAR:
+    if abs(correlation) < _MIN_CORRELATION:
         return "mixed"
     return "raises" if correlation > 0 else "lowers"

@@ -22,7 +22,7 @@ class DialectSql(TypedDict):
     postgres: str
 
 
-class Rows(Protocol):
+class QueryCursor(Protocol):
     """The result of a SQL statement, with the interface of ``sqlite3.Cursor``."""
 
     @property
@@ -52,11 +52,11 @@ class Connection(Protocol):
         """Whether a transaction is open."""
         ...
 
-    def execute(self, sql: str, values: Sequence[Any] = ..., /) -> Rows:
+    def execute(self, sql: str, values: Sequence[Any] = ..., /) -> QueryCursor:
         """Runs a statement exactly as written, with ``values`` bound to ``$1``, ``$2``, ..."""
         ...
 
-    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> QueryCursor:
         """Runs a statement for each row."""
         ...
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
+from tondo.training.gallery.database import Connection, Database, DialectSql, QueryCursor, Upgrade
 from tondo.training.gallery.lock import WriterLock
 
-_PATIENCE_S = 10.0
+_TIMEOUT_S = 10.0
 
 
 def database_at(location: Path | Database) -> Database:
@@ -28,18 +28,18 @@ class _SqliteConnection(Connection):
     def __init__(self, uri: str) -> None:
         self.lock: WriterLock | None = None
         self.driver = sqlite3.connect(
-            uri, timeout=_PATIENCE_S, isolation_level=None, check_same_thread=False, uri=True
+            uri, timeout=_TIMEOUT_S, isolation_level=None, check_same_thread=False, uri=True
         )
 
     @property
     def in_transaction(self) -> bool:
         return self.driver.in_transaction
 
-    def execute(self, sql: str, values: Sequence[Any] = (), /) -> Rows:
-        return self.driver.execute(sql, _by_name(values))
+    def execute(self, sql: str, values: Sequence[Any] = (), /) -> QueryCursor:
+        return self.driver.execute(sql, _named_parameters(values))
 
-    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
-        return self.driver.executemany(sql, map(_by_name, rows))
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> QueryCursor:
+        return self.driver.executemany(sql, map(_named_parameters, rows))
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -72,7 +72,7 @@ class _SqliteConnection(Connection):
             self.lock = None
 
 
-def _by_name(values: Sequence[Any]) -> dict[str, Any]:
+def _named_parameters(values: Sequence[Any]) -> dict[str, Any]:
     # To SQLite, $2 is a parameter named "2". A sequence would be bound in order of appearance.
     return {str(number): value for number, value in enumerate(values, 1)}
 

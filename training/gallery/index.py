@@ -12,9 +12,9 @@ from tondo.training.gallery.search import (
     COMPARISONS,
     Condition,
     Search,
-    comparable,
     facts_of,
-    lacks_page,
+    invalid_cursor_error,
+    normalize_value,
 )
 
 _FEW = 1_000
@@ -22,7 +22,7 @@ _FEW = 1_000
 _ID = "SELECT id FROM entries WHERE family = $1 AND version = $2"
 
 
-def enter(db: Connection, version: ModelVersion, aliases: Iterable[str]) -> None:
+def upsert(db: Connection, version: ModelVersion, aliases: Iterable[str]) -> None:
     """Indexes a version, replacing any existing index entries."""
     row = db.execute(_ID, (version.family, version.version)).fetchone()
     if row is None:
@@ -64,8 +64,8 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
     keys = ["s.id"] if is_by_age else ["s.value", "s.id"]
     params = Parameters()
     source, tests = _candidates(db, search, is_by_age, params)
-    tests += [_test(each, search, params) for each in search.conditions]
-    tests += [_after(db, search, keys, params)] if search.after else []
+    tests += [_condition_sql(each, search, params) for each in search.conditions]
+    tests += [_pagination_sql(db, search, keys, params)] if search.after else []
     where = " AND ".join(["e.id = s.id", *tests])
     limit = NO_LIMIT if search.limit is None else search.limit
     order = ", ".join(f"{key} {'DESC' if search.descending else 'ASC'}" for key in keys)
@@ -83,12 +83,12 @@ def _candidates(
     sizes = [(_count(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)]
     count, is_range, best = min(sizes, default=(_FEW, True, 0))
     if is_by_age and not is_range:
-        return "facts s", [_compared(search.conditions[best], params, "s.")]
+        return "facts s", [_comparison_sql(search.conditions[best], params, "s.")]
     table = "entries s" if is_by_age else "facts s"
     sorted_by = [] if is_by_age else [f"s.name = {params.bind(search.sort)}"]
     if count >= _FEW or search.conditions[best].name == search.sort:
         return table, sorted_by
-    predicate = _compared(search.conditions[best], params)
+    predicate = _comparison_sql(search.conditions[best], params)
     subquery = f"(SELECT DISTINCT id FROM facts WHERE {predicate}) few"
     return f"{subquery} CROSS JOIN {table}", ["s.id = few.id", *sorted_by]
 
@@ -108,26 +108,30 @@ def _count(db: Connection, condition: Condition) -> int:
     if condition.sign in ("!=", "~"):
         return _FEW
     params = Parameters()
-    predicate = _compared(condition, params)
+    predicate = _comparison_sql(condition, params)
     query = f"SELECT count(*) FROM (SELECT 1 FROM facts WHERE {predicate} LIMIT {_FEW}) few"
     return int(db.execute(query, params.values).fetchone()[0])
 
 
-def _test(condition: Condition, search: Search, params: Parameters) -> str:
+def _condition_sql(condition: Condition, search: Search, params: Parameters) -> str:
     """Returns the SQL predicate for a condition, where row ``s`` holds the sort value."""
     if condition.name == search.sort:
-        return _compared(condition, params, "s.")
-    predicate = _compared(condition, params)
+        return _comparison_sql(condition, params, "s.")
+    predicate = _comparison_sql(condition, params)
     test = f"EXISTS (SELECT 1 FROM facts WHERE id = s.id AND {predicate})"
     if condition.sign != "!=":
         return test
-    equal = _test(replace(condition, sign="="), search, params)
+    equal = _condition_sql(replace(condition, sign="="), search, params)
     return f"{test} AND NOT {equal}"
 
 
-def _compared(condition: Condition, params: Parameters, of: str = "") -> str:
+def _comparison_sql(condition: Condition, params: Parameters, of: str = "") -> str:
     """Returns the SQL comparison for a fact. Strings, starting with ``''``, sort after numbers."""
-    name, sign, value = params.bind(condition.name), condition.sign, comparable(condition.value)
+    name, sign, value = (
+        params.bind(condition.name),
+        condition.sign,
+        normalize_value(condition.value),
+    )
     if sign == "~":
         part = params.bind(str(condition.value).lower())
         return f"{of}name = {name} AND typeof({of}value) = 'text' AND instr({of}value, {part}) > 0"
@@ -137,10 +141,10 @@ def _compared(condition: Condition, params: Parameters, of: str = "") -> str:
     return query
 
 
-def _after(db: Connection, search: Search, keys: list[str], params: Parameters) -> str:
+def _pagination_sql(db: Connection, search: Search, keys: list[str], params: Parameters) -> str:
     """Returns the SQL predicate for the rows that follow the previous page."""
     query = f"SELECT {', '.join(keys)} FROM facts s WHERE id = ({_ID}) AND name = $3"
     last = db.execute(query, (*(search.after or ()), search.sort)).fetchone()
     if last is None:
-        raise lacks_page(search)
+        raise invalid_cursor_error(search)
     return f"({', '.join(keys)}) {'<' if search.descending else '>'} ({params.bind(*last)})"

@@ -13,7 +13,7 @@ from tondo.training.results import ModelInputs, ModelOrigin
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)*")
 _ALIAS = re.compile(r"[a-z][a-z0-9_-]*")
-_DIGITS = 18
+_MAX_VERSION_DIGITS = 18
 """The maximum number of digits in a version number, so that it fits in 64 bits."""
 
 
@@ -162,7 +162,11 @@ def read_reference(text: str) -> tuple[str, int | str | None]:
     if at and family and alias:
         return family, alias
     family, colon, number = text.partition(":")
-    if not family or at or (colon and not (number.isdecimal() and len(number) <= _DIGITS)):
+    if (
+        not family
+        or at
+        or (colon and not (number.isdecimal() and len(number) <= _MAX_VERSION_DIGITS))
+    ):
         raise BadInput(
             f"{text!r} is not a valid model reference",
             "Write FAMILY, FAMILY:VERSION or FAMILY@ALIAS, e.g. flights.arrival_delay@champion.",

@@ -14,15 +14,15 @@ from tondo.training.gallery.model_version import ModelVersion
 Value = str | int | float
 Fact = tuple[str, Value]
 """The name and value of a version's searchable attribute."""
-MANY = frozenset({"alias", "fingerprint", "parent", "snapshot", "table", "view"})
+MULTI_VALUED = frozenset({"alias", "fingerprint", "parent", "snapshot", "table", "view"})
 """The attributes that can have multiple values per version."""
-FIELDS = MANY | {
+FIELDS = MULTI_VALUED | {
     *("code", "commit", "created", "description", "digest", "dirty", "expires", "family"),
     *("framework", "metric", "owner", "pruned", "run", "runtime", "service", "set", "version"),
 }
 """The built-in attributes, as opposed to metrics, parameters and labels."""
 COMPARISONS = ("<", "<=", ">", ">=")
-_FIRST = frozenset("-0123456789")
+_NUMBER_START = frozenset("-0123456789")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?(e[+-]?[0-9]+)?")
 
 
@@ -92,21 +92,21 @@ def facts_of(version: ModelVersion, aliases: Iterable[str]) -> set[Fact]:
         *(("table", table) for table in lineage.snapshots),
         *(("view", view) for view in lineage.features),
     ]
-    pairs = ((name, value) for name, value in single_valued.items() if name not in MANY)
-    return {(name, comparable(v)) for name, v in (*pairs, *multi_valued) if _is_known(v)}
+    pairs = ((name, value) for name, value in single_valued.items() if name not in MULTI_VALUED)
+    return {(name, normalize_value(v)) for name, v in (*pairs, *multi_valued) if _has_value(v)}
 
 
-def comparable(value: object) -> Value:
+def normalize_value(value: object) -> Value:
     """Normalizes a value for comparison: a number if possible, else a lower-case string."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return value if abs(value) < 2**63 else float(value)
     text = str(value).lower()
-    if text[:1] not in _FIRST or not _NUMBER.fullmatch(text):
+    if text[:1] not in _NUMBER_START or not _NUMBER.fullmatch(text):
         return text
     return int(text) if text.lstrip("-").isdecimal() and len(text) < 19 else float(text)
 
 
-def _is_known(value: object) -> bool:
+def _has_value(value: object) -> bool:
     return value not in (None, "") and not (isinstance(value, float) and math.isnan(value))
 
 
@@ -117,7 +117,7 @@ def check_search(search: Search) -> None:
             raise BadInput(
                 f"{condition.sign!r} is not a comparison operator", "Use = != < <= > >= ~."
             )
-    if search.sort in MANY:
+    if search.sort in MULTI_VALUED:
         raise BadInput(
             f"versions cannot be sorted by {search.sort}: each can have several",
             "Sort by a metric, a parameter or created.",
@@ -132,7 +132,7 @@ def check_names(search: Search, indexed_names: Iterable[str]) -> None:
             raise BadInput(f"no version has {name!r}", did_you_mean(name, names, "names"))
 
 
-def lacks_page(search: Search) -> BadInput:
+def invalid_cursor_error(search: Search) -> BadInput:
     """Returns the error for an ``after`` version that is not in the sorted results."""
     family, version = search.after or ("", 0)
     return BadInput(

@@ -45,12 +45,12 @@ _VERSIONS = """SELECT content,
         WHERE (l.family, l.version) = (v.family, v.version)),
     (SELECT at FROM pruned p WHERE (p.family, p.version) = (v.family, v.version))
 FROM versions v"""
-_ONE = "WHERE family = $1 AND version = $2"
+_WHERE_VERSION = "WHERE family = $1 AND version = $2"
 _MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_moves"
 
 
 @dataclass(frozen=True, slots=True)
-class _Waiting:
+class _PendingDraft:
     """A queued draft, with a future that resolves once its version is committed."""
 
     draft: ModelVersion
@@ -58,7 +58,7 @@ class _Waiting:
 
 
 @dataclass(frozen=True, slots=True)
-class _Change:
+class _AuditChange:
     """A change to record in the audit log."""
 
     at: int
@@ -87,7 +87,7 @@ class SqlGallery(Gallery, Audit):
         self._clock = clock
         self._database = database_at(path)
         self._mutex = threading.RLock()
-        self._waiting = deque[_Waiting]()
+        self._waiting = deque[_PendingDraft]()
         with self._errors():
             self._db = self._reader() if read_only else self._database.writer(SCHEMA, who, _upgrade)
             self._is_indexed = _has_index(self._db)
@@ -115,14 +115,14 @@ class SqlGallery(Gallery, Audit):
     def create(self, draft: ModelVersion) -> ModelVersion:
         """Registers a draft. Concurrent calls are batched into one commit."""
         check_draft(draft)
-        waiting = _Waiting(draft, Future())
+        waiting = _PendingDraft(draft, Future())
         self._waiting.append(waiting)
         with self._mutex:  # the thread that holds the lock registers all queued drafts
             if not waiting.version.done():
                 self._create_all([self._waiting.popleft() for _ in range(len(self._waiting))])
         return waiting.version.result()
 
-    def _create_all(self, drafts: Sequence[_Waiting]) -> None:
+    def _create_all(self, drafts: Sequence[_PendingDraft]) -> None:
         """Registers drafts in one transaction; if that fails, each in its own."""
         try:
             with self._transaction():
@@ -140,7 +140,7 @@ class SqlGallery(Gallery, Audit):
 
     def _register(self, drafts: Sequence[ModelVersion]) -> list[ModelVersion]:
         """Registers a batch of drafts, reading and writing each table once."""
-        numbers, by_run = self._numbers(drafts), self._of_runs(drafts)
+        numbers, by_run = self._numbers(drafts), self._versions_by_run(drafts)
         now, versions, new, changes = self._clock.now(), [], [], []
         for draft in drafts:
             run = draft.family, draft.lineage.run_id
@@ -165,7 +165,7 @@ class SqlGallery(Gallery, Audit):
             # The digest of its content reveals a later change.
             digest = hashlib.sha256(content).hexdigest()
             data = {"digest": version.digest, "content": digest, "run": version.lineage.run_id}
-            changes.append(_Change(now, version.owner, "create", version.name, data))
+            changes.append(_AuditChange(now, version.owner, "create", version.name, data))
         self._record(*changes)
         return versions
 
@@ -176,7 +176,9 @@ class SqlGallery(Gallery, Audit):
         query = f"{latest} WHERE family IN ({placeholders(len(families))}) GROUP BY family"
         return dict(self._db.execute(query, families).fetchall())
 
-    def _of_runs(self, drafts: Iterable[ModelVersion]) -> dict[tuple[str, str], ModelVersion]:
+    def _versions_by_run(
+        self, drafts: Iterable[ModelVersion]
+    ) -> dict[tuple[str, str], ModelVersion]:
         """The versions that the runs of these drafts have registered, by family and run."""
         runs = sorted({draft.lineage.run_id for draft in drafts} - {""})
         families = sorted({draft.family for draft in drafts})
@@ -199,7 +201,9 @@ class SqlGallery(Gallery, Audit):
 
     def _read(self, names: Iterable[tuple[str, int | str]]) -> tuple[ModelVersion, ...]:
         """Reads the given versions, skipping any that do not exist."""
-        rows = (self._db.execute(f"{_VERSIONS} {_ONE}", name).fetchone() for name in names)
+        rows = (
+            self._db.execute(f"{_VERSIONS} {_WHERE_VERSION}", name).fetchone() for name in names
+        )
         return tuple(_version(row) for row in rows if row is not None)
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
@@ -232,19 +236,19 @@ class SqlGallery(Gallery, Audit):
             _check_labels(labels)
             pairs = sorted({**before.labels, **labels}.items())
             after = replace(before, labels={name: text for name, text in pairs if text is not None})
-            self._db.execute(f"DELETE FROM labels {_ONE}", (family, version))
+            self._db.execute(f"DELETE FROM labels {_WHERE_VERSION}", (family, version))
             rows = [(family, version, *pair) for pair in after.labels.items()]
             self._db.executemany("INSERT INTO labels VALUES ($1, $2, $3, $4)", rows)
             self._reindex(family, version)
             data = {"labels": dict(labels)}
-            self._record(_Change(self._clock.now(), actor, "label", after.name, data))
+            self._record(_AuditChange(self._clock.now(), actor, "label", after.name, data))
             return after
 
     def prune(self, versions: Iterable[tuple[str, int]], *, actor: str = "") -> None:
         with self._transaction():
             for family, number in versions:
                 version = self.get(family, number)
-                if aliases := self._names_of(family, number):
+                if aliases := self._version_aliases(family, number):
                     raise Conflict(
                         f"{version.name} cannot be pruned: it is {', '.join(aliases)}",
                         "Nothing was changed. Run the command again.",
@@ -256,16 +260,16 @@ class SqlGallery(Gallery, Audit):
                     )
                     self._reindex(family, number)
                     data = {"digest": version.digest}
-                    self._record(_Change(now, actor, "prune", version.name, data))
+                    self._record(_AuditChange(now, actor, "prune", version.name, data))
 
     def restore(self, family: str, version: int, *, actor: str = "") -> None:
         with self._transaction():
             pruned = self.get(family, version)
             if pruned.pruned_at is not None:
-                self._db.execute(f"DELETE FROM pruned {_ONE}", (family, version))
+                self._db.execute(f"DELETE FROM pruned {_WHERE_VERSION}", (family, version))
                 self._reindex(family, version)
                 data = {"digest": pruned.digest}
-                self._record(_Change(self._clock.now(), actor, "restore", pruned.name, data))
+                self._record(_AuditChange(self._clock.now(), actor, "restore", pruned.name, data))
 
     def move_alias(
         self,
@@ -284,17 +288,17 @@ class SqlGallery(Gallery, Audit):
             current = self._alias(family, alias)
             if current != expect:
                 raise Conflict(
-                    f"expected {alias} of {family} to be {_shown(expect)}, "
-                    f"but it is {_shown(current)}",
+                    f"expected {alias} of {family} to be {_format_version(expect)}, "
+                    f"but it is {_format_version(current)}",
                     "The alias has been moved. Check which version it points to, then retry.",
                 )
             move = AliasMove(family, alias, to, current, self._clock.now(), actor, reason)
-            self._point(move)
+            self._write_alias_move(move)
             for number in (current, to):
                 if number is not None:
                     self._reindex(family, number)
             data = {"alias": alias, "to": to, "from": current, "reason": reason}
-            self._record(_Change(move.at, actor, "move_alias", family, data))
+            self._record(_AuditChange(move.at, actor, "move_alias", family, data))
             return move
 
     def history(self, family: str) -> tuple[AliasMove, ...]:
@@ -340,14 +344,14 @@ class SqlGallery(Gallery, Audit):
 
     def _reindex(self, family: str, version: int) -> None:
         """Updates a version's entries in the search index."""
-        index.enter(self._db, self.get(family, version), self._names_of(family, version))
+        index.upsert(self._db, self.get(family, version), self._version_aliases(family, version))
 
-    def _names_of(self, family: str, version: int) -> Sequence[str]:
+    def _version_aliases(self, family: str, version: int) -> Sequence[str]:
         """Returns the aliases that point to a version."""
-        rows = self._db.execute(f"SELECT alias FROM aliases {_ONE}", (family, version))
+        rows = self._db.execute(f"SELECT alias FROM aliases {_WHERE_VERSION}", (family, version))
         return [alias for (alias,) in rows]
 
-    def _point(self, move: AliasMove) -> None:
+    def _write_alias_move(self, move: AliasMove) -> None:
         key = (move.family, move.alias)
         self._db.execute("DELETE FROM aliases WHERE family = $1 AND alias = $2", key)
         if move.to is not None:
@@ -358,7 +362,7 @@ class SqlGallery(Gallery, Audit):
             f"INSERT INTO alias_moves VALUES ({next}, $1, $2, $3, $4, $5, $6, $7)", row
         )
 
-    def _record(self, *changes: _Change) -> None:
+    def _record(self, *changes: _AuditChange) -> None:
         """Appends changes to the audit log."""
         row = self._db.execute(f"{_AUDIT} ORDER BY position DESC LIMIT 1").fetchone()
         last, rows = _entry(row) if row else None, []
@@ -436,7 +440,7 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
 
     def copy(db: Connection) -> None:
         _upgrade(db)
-        if copy_store(source_db, db, "audit", _COPIED):
+        if copy_store(source_db, db, "audit", _TABLES_TO_COPY):
             fill_index(db)
 
     who = "the copy of a registry"
@@ -444,7 +448,7 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
         target.writer(SCHEMA, who, copy).close()
 
 
-_COPIED = ("versions", "aliases", "alias_moves", "labels", "pruned")
+_TABLES_TO_COPY = ("versions", "aliases", "alias_moves", "labels", "pruned")
 """The tables to copy in addition to the audit log. The search index is rebuilt."""
 
 
@@ -467,7 +471,7 @@ def fill_index(db: Connection) -> None:
         aliases.setdefault((family, version), []).append(alias)
     rows = db.execute(f"{_VERSIONS} ORDER BY created_at, family, version").fetchall()
     for version in map(_version, rows):
-        index.enter(db, version, aliases.get((version.family, version.version), ()))
+        index.upsert(db, version, aliases.get((version.family, version.version), ()))
 
 
 def _check_labels(names: Iterable[str]) -> None:
@@ -481,7 +485,7 @@ def _check_labels(names: Iterable[str]) -> None:
             )
 
 
-def _shown(version: int | None) -> str:
+def _format_version(version: int | None) -> str:
     return "unset" if version is None else f"version {version}"
 
 

@@ -13,11 +13,11 @@ from tondo.features.system.files import atomic_write
 from tondo.training.trainers.own_folder import own_folder
 from tondo.training.trainers.port import TrainingJob
 
-_PIECE = 1 << 26
+_CHUNK_BYTES = 1 << 26
 
 
 @dataclass(frozen=True, slots=True)
-class Carried:
+class SharedFile:
     """A file stored in chunks in Ray's object store, available while its owner process lives."""
 
     name: str
@@ -33,14 +33,14 @@ class Carried:
         return path
 
 
-def carried(path: Path) -> Carried:
+def share_file(path: Path) -> SharedFile:
     """Makes a file available to other nodes."""
     with path.open("rb") as file:
-        pieces = [ray.put(piece) for piece in iter(lambda: file.read(_PIECE), b"")]
-        return Carried(path.name, pieces or [ray.put(b"")])
+        pieces = [ray.put(piece) for piece in iter(lambda: file.read(_CHUNK_BYTES), b"")]
+        return SharedFile(path.name, pieces or [ray.put(b"")])
 
 
-def with_files(job: TrainingJob, files: Sequence[Carried]) -> TrainingJob:
+def with_files(job: TrainingJob, files: Sequence[SharedFile]) -> TrainingJob:
     """Returns the job with local copies of its data files, if any were transferred."""
     if not files:
         return job

@@ -86,7 +86,7 @@ class RayNotes(Notes):
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class PreemptionNotice:
     """Makes all workers save a checkpoint and exit after the same round when one is preempted.
 
     ``is_given`` returns whether this worker has received a preemption notice. ``name`` is the
@@ -101,7 +101,7 @@ class Notice:
 
     def is_last(self, rounds: int) -> bool:
         """Whether to stop after ``rounds`` rounds. Each worker calls this after every round."""
-        last = self._last()
+        last = self._last_round()
         if last is None and self.is_given():
             last = rounds if self.workers == 1 else rounds + 1
             self.notes.write(self.name, last)
@@ -109,9 +109,9 @@ class Notice:
 
     def is_over(self, rounds: int) -> bool:
         """Whether the agreed last round has been reached. Some models can only stop later."""
-        last = self._last()
+        last = self._last_round()
         return last is not None and last <= rounds
 
-    def _last(self) -> int | None:
+    def _last_round(self) -> int | None:
         rounds: int | None = self.notes.read(self.name)
         return rounds

@@ -9,9 +9,9 @@ from pathlib import Path
 import ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from tondo.training.dataset import Rows, read_parts
+from tondo.training.dataset import TrainingRows, read_parts
 
-_AHEAD = 2
+_PREFETCH_PARTS = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,16 +20,16 @@ class RemoteRows:
 
     node: str
 
-    def __call__(self, path: Path, shard: int, shards: int) -> Iterator[Rows]:
+    def __call__(self, path: Path, shard: int, shards: int) -> Iterator[TrainingRows]:
         """Yields a shard in parts, holding only a few in memory at a time."""
         task = ray.remote(read_parts).options(
             name=f"read {path.name} for worker {shard + 1} of {shards}",
             num_cpus=0,
             scheduling_strategy=NodeAffinitySchedulingStrategy(self.node, soft=False),
             num_returns="streaming",
-            _generator_backpressure_num_objects=_AHEAD,
+            _generator_backpressure_num_objects=_PREFETCH_PARTS,
         )
         for reference in task.remote(path, shard, shards):
-            part: Rows = ray.get(reference)
+            part: TrainingRows = ray.get(reference)
             # Object store memory is read-only, and must be freed for the next parts.
             yield replace(part, matrix=part.matrix.copy())

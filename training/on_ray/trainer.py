@@ -21,14 +21,14 @@ from ray.exceptions import RayActorError
 from ray.train import TrainingFailedError
 
 from tondo.features.errors import TondoError, Unavailable, is_transient
-from tondo.features.system.compute_time import ComputeTime, Meter, count
+from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count
 from tondo.features.system.lake_files import file_system
 from tondo.features.system.ray_internals import is_draining, lean_trainer
 from tondo.features.system.storage import copy_all
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex
-from tondo.training.on_ray.notes import FileNotes, Notes, Notice, RayNotes
+from tondo.training.on_ray.notes import FileNotes, Notes, PreemptionNotice, RayNotes
 from tondo.training.on_ray.remote_rows import RemoteRows
 from tondo.training.progress import Progress, Report, silent
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
@@ -39,11 +39,11 @@ from tondo.training.trainers.resumable import (
     write_checkpoint,
 )
 
-_PROGRESS, _ERROR, _ATTEMPTS, _TAKEN = "progress", "error", "attempts", "taken"
+_PROGRESS, _ERROR, _ATTEMPTS, _USAGE = "progress", "error", "attempts", "taken"
 _FROM_DISK = "from-disk"
 _POLL_SECONDS = 0.25
 _DRAIN_POLL_SECONDS = 2.0
-_NOTIFIED = threading.Event()
+_PREEMPTED = threading.Event()
 """Set in a worker whose process or node is about to be terminated."""
 _NO_MEMORY = "low on memory"
 _ENVIRONMENT = {
@@ -97,7 +97,7 @@ class RayTrainer(Trainer):
             validate=job.validate.absolute(),
             memory=job.memory or int(self._resources.get("memory", 0)),
         )
-        with _environment(), _following(notes, report), _counting(notes):
+        with _environment(), _forward_progress(notes, report), _record_usage(notes):
             result = self._result(job, notes, self._failures)
         if error := notes.read(_ERROR):
             what, hint, transient = error
@@ -107,7 +107,7 @@ class RayTrainer(Trainer):
                 f"{job.name} ended without a checkpoint",
                 f"See the files in {self._storage}/{job.name}.",
             )
-        last, seconds = _restored(result.checkpoint), time.perf_counter() - started
+        last, seconds = _load_checkpoint(result.checkpoint), time.perf_counter() - started
         attempts = len(notes.read(_ATTEMPTS))
         fitted = local_trainer(self._framework).finish(job, last, seconds, attempts)
         return replace(fitted, from_disk=bool(notes.read(_FROM_DISK)))
@@ -144,7 +144,7 @@ class RayTrainer(Trainer):
         storage, path = file_system(self._storage)
         index = CheckpointIndex(storage, f"{path}/{job.name}")
         index.repair()
-        return lean_trainer(_ray_class(self._workers, self._framework), _listen)(
+        return lean_trainer(_ray_class(self._workers, self._framework), _install_sigterm_handler)(
             _train_worker,
             train_loop_config=config,
             scaling_config=ray.train.ScalingConfig(
@@ -191,14 +191,14 @@ def _ray_class(workers: int | tuple[int, int], framework: str) -> Any:
     return getattr(import_module(f"ray.train.{library}"), names.get(library, "TorchTrainer"))
 
 
-def _listen() -> None:
+def _install_sigterm_handler() -> None:
     """Treats SIGTERM as a preemption notice. Must run on the main thread, which does not train."""
     previous_handler = signal.getsignal(signal.SIGTERM)
 
     def on_sigterm(number: int, frame: Any) -> None:
-        if _NOTIFIED.is_set() and callable(previous_handler):
+        if _PREEMPTED.is_set() and callable(previous_handler):
             previous_handler(number, frame)  # a second SIGTERM stops the process
-        _NOTIFIED.set()
+        _PREEMPTED.set()
 
     signal.signal(signal.SIGTERM, on_sigterm)
 
@@ -206,12 +206,12 @@ def _listen() -> None:
 def _watch_node() -> None:
     """Signals preemption when this worker's node starts draining."""
     node = ray.get_runtime_context().get_node_id()
-    while not _NOTIFIED.wait(_DRAIN_POLL_SECONDS):
+    while not _PREEMPTED.wait(_DRAIN_POLL_SECONDS):
         if is_draining(node):
-            _NOTIFIED.set()
+            _PREEMPTED.set()
 
 
-class _Yielded(Exception):
+class _Preempted(Exception):
     """Raised to stop a preempted worker after it has saved a checkpoint."""
 
 
@@ -221,13 +221,13 @@ def _train_worker(config: dict[str, Any]) -> bool:
     A model error would recur on every retry, so it is recorded in the notes. The next attempt then
     exits immediately, and the driver raises the error.
     """
-    job, notes, meter = config["job"], config["notes"], Meter(config["gpus"])
+    job, notes, meter = config["job"], config["notes"], ComputeMeter(config["gpus"])
     context = ray.train.get_context()
     rank, world_size = context.get_world_rank(), context.get_world_size()
     if notes.read(_ERROR):
         return False
     latest = ray.train.get_checkpoint()
-    start = _restored(latest) if latest else Checkpoint()
+    start = _load_checkpoint(latest) if latest else Checkpoint()
     if rank == 0:
         attempts = notes.read(_ATTEMPTS) or []
         notes.write(_ATTEMPTS, [*attempts, [os.getpid(), start.rounds]])
@@ -238,14 +238,14 @@ def _train_worker(config: dict[str, Any]) -> bool:
         job = _with_network(job)
     # Workers of an earlier attempt may still be shutting down.
     attempt = ray.get_runtime_context().get_placement_group_id()
-    notice = Notice(notes, f"notice-{attempt}", world_size, _NOTIFIED.is_set)
+    notice = PreemptionNotice(notes, f"notice-{attempt}", world_size, _PREEMPTED.is_set)
     threading.Thread(target=_watch_node, daemon=True).start()
 
     def save(saved: Checkpoint) -> None:
-        notes.write(f"{_TAKEN}-{rank}-{os.getpid()}", asdict(meter.taken()))
+        notes.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
         _save(saved, job, notes, rank)
         if notice.is_over(saved.rounds):
-            raise _Yielded
+            raise _Preempted
 
     try:
         read: ReadParts = config["read"]
@@ -253,7 +253,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
         if rows.from_disk:
             notes.write(_FROM_DISK, True)
         trainer.train(rows, job, start, save, notice.is_last)
-    except _Yielded:
+    except _Preempted:
         return True
     except TondoError as error:
         notes.write(_ERROR, [error.what, error.hint, is_transient(error)])
@@ -279,11 +279,11 @@ def _save(saved: Checkpoint, job: TrainingJob, notes: Notes, rank: int) -> None:
     with tempfile.TemporaryDirectory() as folder:
         write_checkpoint(Path(folder), saved)
         local = ray.train.Checkpoint.from_directory(folder)
-        ray.train.report(numbers, checkpoint=local, checkpoint_upload_fn=_stored)
+        ray.train.report(numbers, checkpoint=local, checkpoint_upload_fn=_upload_checkpoint)
     notes.write(_PROGRESS, [saved.rounds, job.rounds, numbers])
 
 
-def _stored(checkpoint: Any, name: str) -> Any:
+def _upload_checkpoint(checkpoint: Any, name: str) -> Any:
     """Uploads a checkpoint to Ray Train's storage. Ray's own upload can swallow errors."""
     storage = ray.train.get_context().get_storage()
     path = storage.build_checkpoint_path_from_name(name)
@@ -291,24 +291,24 @@ def _stored(checkpoint: Any, name: str) -> Any:
     return ray.train.Checkpoint(path, storage.storage_filesystem)
 
 
-def _restored(checkpoint: Any) -> Checkpoint:
+def _load_checkpoint(checkpoint: Any) -> Checkpoint:
     with checkpoint.as_directory() as folder:
         return read_checkpoint(Path(folder))
 
 
 @contextmanager
-def _counting(notes: Notes) -> Iterator[None]:
+def _record_usage(notes: Notes) -> Iterator[None]:
     """Records the compute time that workers use in the block, up to their last checkpoints."""
     try:
         yield
     finally:
         for name in notes.names():
-            if name.startswith(_TAKEN):
+            if name.startswith(_USAGE):
                 count(ComputeTime(**notes.read(name)))
 
 
 @contextmanager
-def _following(notes: Notes, report: Report) -> Iterator[None]:
+def _forward_progress(notes: Notes, report: Report) -> Iterator[None]:
     """Forwards worker progress to ``report`` until the block exits."""
     if report is silent:
         yield

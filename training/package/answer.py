@@ -26,7 +26,7 @@ _LOWEST, _HIGHEST = -1e-6, 1 + 1e-6
 """The range of a probability, with room for rounding."""
 _SUM_ERROR = 0.011
 """The tolerance for the sum of class probabilities, which allows rounding to two digits."""
-_FEW = 64
+_MAX_LOOP_SIZE = 64
 PREDICTION = "prediction"
 """The name of the column or tensor that holds predictions."""
 PREDICTED_CLASS = "predicted_class"
@@ -64,7 +64,7 @@ class Answer:
         """Raises DamagedData if the scores should be probabilities but are not."""
         invalid = self._first_invalid(scores)
         if invalid is None:
-            if problem := self._why_not_normalized(scores):
+            if problem := self._normalization_error(scores):
                 raise DamagedData(
                     f"the model returned {problem}",
                     "Divide each row by its sum. For a model file, use a custom_model class.",
@@ -87,13 +87,13 @@ class Answer:
         invalid = self._first_invalid(scores)
         if invalid is not None:
             return f"predict returned {invalid:.4g}, not a probability"
-        problem = self._why_not_normalized(scores)
+        problem = self._normalization_error(scores)
         return problem and f"predict returned {problem}"
 
-    def _why_not_normalized(self, scores: Floats) -> str:
+    def _normalization_error(self, scores: Floats) -> str:
         if self.kind != "classes" or self.is_single:
             return ""
-        if scores.size > _FEW:
+        if scores.size > _MAX_LOOP_SIZE:
             scores = scores[np.abs(scores.sum(axis=1) - 1) > _SUM_ERROR][:1]
         for total in map(sum, scores.tolist()):
             if abs(total - 1) > _SUM_ERROR:
@@ -103,7 +103,7 @@ class Answer:
     def _first_invalid(self, scores: Floats) -> float | None:
         if self.kind not in ("probability", "classes"):
             return None
-        if scores.size > _FEW:
+        if scores.size > _MAX_LOOP_SIZE:
             scores = scores[~((scores >= _LOWEST) & (scores <= _HIGHEST))][:1]
         # Most requests have one row, for which a loop is ten times as fast as NumPy.
         for score in scores.ravel().tolist():
@@ -111,7 +111,7 @@ class Answer:
                 return float(score)
         return None
 
-    def in_order(self, scores: Floats) -> Floats:
+    def sort_quantiles(self, scores: Floats) -> Floats:
         """Sorts each row's quantiles so that they do not cross; other scores are unchanged.
 
         Each level is trained independently, so quantiles can cross. A row with a NaN becomes all
@@ -124,7 +124,7 @@ class Answer:
         return np.take(ordered, self._ranks(), axis=1)
 
     def source(self, scores: Floats, place: int) -> int:
-        """Returns the original index of the score that ``in_order`` moved to the given index."""
+        """Returns the original index of the score that ``sort_quantiles`` moved to an index."""
         if self.kind != "quantiles" or self.is_single:
             return place
         return int(np.argsort(scores, kind="stable")[self._ranks()[place]])
@@ -148,7 +148,7 @@ class Answer:
             data["width"] = self.width
         return data
 
-    def likeliest(self, scores: Floats) -> list[str | None]:
+    def predicted_classes(self, scores: Floats) -> list[str | None]:
         """Returns each row's most probable class (None for NaN), or [] unless multiclass."""
         if self.kind != "classes":
             return []
@@ -193,7 +193,7 @@ class Answer:
         """Returns the prediction column and, for multiclass models, the predicted class."""
         columns = {PREDICTION: self.column(scores)}
         if self.kind == "classes":
-            columns[PREDICTED_CLASS] = pa.array(self.likeliest(scores), pa.string())
+            columns[PREDICTED_CLASS] = pa.array(self.predicted_classes(scores), pa.string())
         return columns
 
     def series(self, scores: Floats) -> dict[str, Floats]:

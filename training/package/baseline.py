@@ -20,9 +20,9 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER, as_floats, input_values
 
 _DECILES = np.arange(1, 10) / 10
-_RARE = 0.01
+_MIN_BIN_FRACTION = 0.01
 """The minimum fraction of rows that a category needs to get its own bin."""
-_FEWEST = 20
+_MIN_BIN_SIZE = 20
 """The minimum number of values per bin. Below this, a category may look frequent by chance."""
 _MARGIN = 0.04
 """Each end of the range is extended by this fraction of its distance from the median."""
@@ -30,10 +30,10 @@ _PRECISION = 1e-6
 """Smaller relative differences are rounding errors, unless they distinguish integers."""
 _OUTLIERS, _GAP = 0.005, 2
 """The maximum outlier fraction at each end, and the minimum gap relative to the inlier range."""
-_MOST_CODES, _ROWS_PER_CODE = 256, 10
-_MOST_NEW_CODES = 0.05
+_MAX_CODES, _ROWS_PER_CODE = 256, 10
+_MAX_NEW_CODE_RATE = 0.05
 """Numbers that keep taking new values during training are counts or amounts, not codes."""
-_LARGEST = float(np.finfo(np.float64).max)
+_MAX_FLOAT64 = float(np.finfo(np.float64).max)
 Limits = tuple[float, float]
 
 
@@ -89,14 +89,14 @@ class Baseline:
 def baseline_of(data: Mapping[str, Any]) -> Baseline:
     """Parses the result of ``Baseline.data``. Raises DamagedData if it is invalid."""
     try:
-        features = {name: _bins(bins) for name, bins in data["features"].items()}
+        features = {name: _parse_bins(bins) for name, bins in data["features"].items()}
         scores = data["scores"] if "scores" in data else {"": data["score"]}
-        return Baseline(features, {name: _bins(bins) for name, bins in scores.items()})
+        return Baseline(features, {name: _parse_bins(bins) for name, bins in scores.items()})
     except (KeyError, TypeError, AttributeError) as error:
         raise DamagedData(f"invalid stored baseline: {error}") from error
 
 
-def _bins(data: Mapping[str, Any]) -> Bins:
+def _parse_bins(data: Mapping[str, Any]) -> Bins:
     bins = Bins(tuple(data["edges"]), tuple(data["counts"]), data["missing"])
     if (limits := data.get("limits")) is None:
         return bins
@@ -127,7 +127,7 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     """
     present = values[~np.isnan(values)]
     codes, first_indexes, rows = np.unique(present, return_index=True, return_counts=True)
-    is_few = len(codes) <= min(_MOST_CODES, len(present) / _ROWS_PER_CODE)
+    is_few = len(codes) <= min(_MAX_CODES, len(present) / _ROWS_PER_CODE)
     if bins.limits is None or not is_few or not np.isfinite(codes).all() or (codes % 1).any():
         return bins
     low, high = bins.limits
@@ -136,7 +136,7 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
         return bins  # the limits already exclude every other integer
     cutoff = len(present) * 3 // 4
     new_fraction = rows[first_indexes >= cutoff].sum() / (len(present) - cutoff)
-    if new_fraction > _MOST_NEW_CODES:
+    if new_fraction > _MAX_NEW_CODE_RATE:
         return bins
     expected = max(round(new_fraction * len(present)), int(rows[rows <= 2].sum()))
     return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
@@ -173,7 +173,7 @@ def _edges(values: Floats) -> Floats:
         if len(edges) < len(_DECILES):
             edges.add(below)
     others = values[~np.isin(values, distinct[frequent])]
-    parts = min(len(_DECILES) - len(edges) + 1, len(others) // _FEWEST)
+    parts = min(len(_DECILES) - len(edges) + 1, len(others) // _MIN_BIN_SIZE)
     if parts > 1:
         extra_edges = np.quantile(others, np.arange(1, parts) / parts, method="inverted_cdf")
         edges.update(extra_edges[extra_edges < distinct[-1]].tolist())
@@ -187,14 +187,14 @@ def _limits(ordered: Floats) -> Limits:
     below = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
     above = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)
     lower = min(low - max(below, rounding), math.nextafter(low, -math.inf))
-    return max(lower, -_LARGEST), min(high + max(above, rounding), _LARGEST)
+    return max(lower, -_MAX_FLOAT64), min(high + max(above, rounding), _MAX_FLOAT64)
 
 
 def text_bins(
     texts: pa.ChunkedArray, categories: tuple[str, ...], edges: tuple[float, ...] | None = None
 ) -> Bins:
     """Builds a histogram of strings. Unknown strings count as out of range, not as missing."""
-    known, codes = _known(categories), text_codes(texts, categories)
+    known, codes = _known_categories(categories), text_codes(texts, categories)
     bins = category_bins(np.minimum(codes, len(known)))
     if edges is not None:
         counts = np.bincount(np.searchsorted(edges, codes[~np.isnan(codes)]), None, len(edges) + 1)
@@ -212,12 +212,15 @@ def text_bins(
 
 def text_codes(texts: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
     """Returns each string's category index; unknown strings get distinct, higher indexes."""
-    known, distinct = pa.array(_known(categories), texts.type), pc.unique(texts).drop_null()
+    known, distinct = (
+        pa.array(_known_categories(categories), texts.type),
+        pc.unique(texts).drop_null(),
+    )
     unknown = distinct.filter(pc.invert(pc.is_in(distinct, known)))
     return as_floats(pc.index_in(texts, pa.concat_arrays([known, unknown])))
 
 
-def _known(categories: tuple[str, ...]) -> tuple[str, ...]:
+def _known_categories(categories: tuple[str, ...]) -> tuple[str, ...]:
     return categories[:-1] if categories[-1:] == (OTHER,) else categories
 
 
@@ -238,7 +241,7 @@ def category_bins(codes: Floats) -> Bins:
     """
     present = codes[~np.isnan(codes)]
     rows = np.bincount(present.astype(np.int64))
-    frequent = (rows >= max(_RARE * present.size, _FEWEST)).sum()
+    frequent = (rows >= max(_MIN_BIN_FRACTION * present.size, _MIN_BIN_SIZE)).sum()
     edges = np.arange(min(frequent, len(rows) - 1), dtype=np.float64)
     counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
     return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(present))

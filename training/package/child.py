@@ -13,19 +13,19 @@ from typing import TypeVar
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.features.system.child_failure import ChildFailure
-from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.extras import install_hint
 from tondo.training.package.reasons import reason
 
-MOST_SECONDS = 120.0
-MOST_BYTES = 4 << 30
+CHILD_TIMEOUT_S = 120.0
+MAX_CHILD_BYTES = 4 << 30
 """The limit on a child's writable memory. The libraries alone take 0.8 GB."""
 _ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""}
 """Memory for many threads, or for a GPU, would count towards the limit."""
 ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
 T = TypeVar("T")
-_FAILED = 3
+_FAILURE_STATUS = 3
 """The exit status of a child whose output is a ChildFailure."""
 _MAIN = f"from {__name__} import answer_parent; answer_parent()"
 
@@ -35,7 +35,7 @@ class StepTimedOut(DamagedData):
 
 
 def ask_child(
-    function: str, *arguments: str, timeout: float = MOST_SECONDS, memory: int = MOST_BYTES
+    function: str, *arguments: str, timeout: float = CHILD_TIMEOUT_S, memory: int = MAX_CHILD_BYTES
 ) -> bytes:
     """Calls ``function`` (``module:name``) in a child process and returns the resulting bytes.
 
@@ -43,12 +43,12 @@ def ask_child(
     the child crashes, and its subclass Unfinished if the child times out or is killed, e.g. when
     memory runs out.
     """
-    limits = str(memory), str(int(max(timeout, MOST_SECONDS)))
+    limits = str(memory), str(int(max(timeout, CHILD_TIMEOUT_S)))
     command = [sys.executable, "-c", _MAIN, *limits, function, *arguments]
     try:
         child = subprocess.run(
             command,
-            env=importing_tondo(os.environ) | _ONE_THREAD,
+            env=with_tondo_on_path(os.environ) | _ONE_THREAD,
             capture_output=True,
             timeout=timeout,
             check=False,
@@ -61,7 +61,7 @@ def ask_child(
         raise Unfinished("its process was killed (signal 9)", BUSY_HINT)
     if child.returncode < 0:
         raise DamagedData(f"it crashed its process (signal {-child.returncode})")
-    if child.returncode == _FAILED:
+    if child.returncode == _FAILURE_STATUS:
         failure = ChildFailure.decode(child.stdout)
         if failure.is_transient:
             raise Unfinished(failure.what, BUSY_HINT)
@@ -82,7 +82,7 @@ def with_retries(work: Callable[[], T]) -> T:
 def answer_parent() -> None:
     """Runs in the child: applies the limits, calls the function in argv and writes the result."""
     memory, seconds, function, *arguments = sys.argv[1:]
-    _limit(int(memory), int(seconds))
+    _set_limits(int(memory), int(seconds))
     sys.modules["sklearn"] = None  # type: ignore[assignment]  # importing it would take seconds
     module, _, name = function.partition(":")
     with os.fdopen(os.dup(1), "wb") as parent:
@@ -92,10 +92,10 @@ def answer_parent() -> None:
         except Exception as error:
             what, hint = reason(error), install_hint(error)
             parent.write(ChildFailure.of(error, default_what=what, default_hint=hint).encode())
-            sys.exit(_FAILED)
+            sys.exit(_FAILURE_STATUS)
 
 
-def _limit(memory: int, seconds: int) -> None:
+def _set_limits(memory: int, seconds: int) -> None:
     import resource
 
     for kind, limit in (

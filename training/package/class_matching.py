@@ -15,10 +15,10 @@ from tondo.features.language.expressions import Col, Expr
 from tondo.features.values.dtypes import from_arrow
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import computed
-from tondo.training.package.file_columns import listed
+from tondo.training.package.columns import compute_column
+from tondo.training.package.file_columns import join_names
 
-TRUE_WORDS, _FALSE = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", "f", "no", "n")
+TRUE_WORDS, _FALSE_WORDS = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", "f", "no", "n")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -92,11 +92,12 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
     ).any():  # swapping two classes would fit better
         raise BadInput(
             "the model numbers its classes, and its scores do not fit the order "
-            f"{listed(answer.names)}",
+            f"{join_names(answer.names)}",
             _classes_hint(answer.names),
         )
     return (
-        f"the model numbers its classes; they were read as {listed(answer.names)}, which fits the "
+        f"the model numbers its classes; they were read as {join_names(answer.names)}, "
+        "which fits the "
         "labels. If that is wrong, import it again with --classes"
     )
 
@@ -128,7 +129,7 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
         if index is None:
             raise BadInput(
                 f"the model has no class {options.positive!r}",
-                f"Set --positive-class to one of {listed(names)}.",
+                f"Set --positive-class to one of {join_names(names)}.",
             )
         return ClassMatch((index,), is_chosen=True)
     by_label = true_classes(options.label, classes)
@@ -140,12 +141,12 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
     if len(by_label) == 1:
         return ClassMatch((by_label[0],))
     true, false = (
-        [i for i, key in enumerate(keys) if key in words] for words in (TRUE_WORDS, _FALSE)
+        [i for i, key in enumerate(keys) if key in words] for words in (TRUE_WORDS, _FALSE_WORDS)
     )
     if len(classes) == 2 and len(true) == len(false) == 1:
         return ClassMatch((true[0],))
     raise BadInput(
-        f"the model has the classes {listed(names)}, and the family's label does not say which "
+        f"the model has the classes {join_names(names)}, and the family's label does not say which "
         "one is positive",
         "Specify the class whose probability the family returns, e.g. --positive-class "
         f"{shlex.quote(names[0])}",
@@ -161,7 +162,7 @@ def true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
     for dtype in (pa.string(), pa.float64(), pa.int64(), pa.bool_()):
         with suppress(TondoError, pa.ArrowException):
             values = texts.cast(dtype)
-            results = computed(label, {name: from_arrow(dtype)}, pa.table({name: values}))
+            results = compute_column(label, {name: from_arrow(dtype)}, pa.table({name: values}))
             return [index for index, result in enumerate(results.to_pylist()) if result == 1]
     return []
 
@@ -172,14 +173,15 @@ def _match_all(
     names = [str(each) for each in classes]
     if len(names) != len(family):
         raise BadInput(
-            f"the model has the {len(names)} classes {listed(names)}, but the family's training "
-            f"rows have the {len(family)} classes {listed(family)}",
+            f"the model has the {len(names)} classes {join_names(names)}, but the "
+            "family's training "
+            f"rows have the {len(family)} classes {join_names(family)}",
             "Change the label, where= or the split in model.py so that both have the same classes.",
         )
     if options.classes:
         if sorted(options.classes) != sorted(family):
             raise BadInput(
-                f"--classes must name each of the family's classes once: {listed(family)}",
+                f"--classes must name each of the family's classes once: {join_names(family)}",
                 _classes_hint(family),
             )
         return ClassMatch(tuple(map(options.classes.index, family)), is_chosen=True)
@@ -189,8 +191,8 @@ def _match_all(
     if [class_key(name) for name in names] == [str(code) for code in range(len(names))]:
         return ClassMatch(options.signed or tuple(range(len(names))), is_assumed=not options.signed)
     raise BadInput(
-        f"the model has the classes {listed(names)}, but the family's training rows have "
-        f"{listed(family)}",
+        f"the model has the classes {join_names(names)}, but the family's training rows have "
+        f"{join_names(family)}",
         _classes_hint(family),
     )
 
@@ -198,7 +200,7 @@ def _match_all(
 def _classes_hint(family: Sequence[str]) -> str:
     # An example would be copied, and any order but the right one swaps classes.
     return (
-        f"Pass --classes with the family's classes ({listed(family)}), separated by commas, in "
+        f"Pass --classes with the family's classes ({join_names(family)}), separated by commas, in "
         "the same order as the model's corresponding classes."
     )
 

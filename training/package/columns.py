@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from tondo.features.compiled import native
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.resolution import over_outputs
+from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.errors import (
     BadInput,
     DamagedData,
@@ -48,17 +48,17 @@ ReadTexts = Callable[[Sequence[str | None]], Matrix]
 NUMERIC = ("bool", "int", "float")
 LISTS = tuple(f"list<{dtype}>" for dtype in NUMERIC)
 TEXT = "str"
-MOST_CATEGORIES = 1_000
+MAX_CATEGORIES = 1_000
 """The maximum number of categories per column. Less frequent values are treated as missing."""
-MOST_KEYS = 100_000
+MAX_EMBEDDING_KEYS = 100_000
 """The category limit for neural networks, which also embed keys such as users and items."""
-FORGOTTEN = 0.05
+CATEGORY_DROPOUT = 0.05
 """The fraction of training rows whose category is masked, so the model can handle unseen ones."""
 OTHER = "\x00 any other text"
 """A catch-all last category. If present, unknown strings map to it instead of to missing."""
-_LEAST_ROWS = 2
+_MIN_CATEGORY_ROWS = 2
 """The minimum number of rows in which a string must occur to become a category."""
-_LARGEST = float(np.finfo(np.float32).max)
+_MAX_FLOAT32 = float(np.finfo(np.float32).max)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -84,7 +84,7 @@ def matrix_columns(
     columns: Mapping[str, Expr] | None = None,
     rows: pa.Table | None = None,
     train: pa.Table | None = None,
-    max_categories: int = MOST_CATEGORIES,
+    max_categories: int = MAX_CATEGORIES,
 ) -> tuple[MatrixColumn, ...]:
     """Returns the declared columns or, by default, every output that a model can read.
 
@@ -94,7 +94,7 @@ def matrix_columns(
     reads an unknown output.
     """
     train = rows if train is None else train
-    expressions = _readable(plan, train, max_categories) if columns is None else columns
+    expressions = _readable_outputs(plan, train, max_categories) if columns is None else columns
     matrix = _columns(plan, expressions, rows, train, max_categories)
     if not matrix:
         raise DefinitionError(
@@ -115,8 +115,8 @@ def token_columns(
     texts = {name: Col(name) for name, dtype in schema.items() if dtype == TEXT}
     matrix = []
     for name, declared in (texts if columns is None else columns).items():
-        expr = over_outputs(plan, _plain(declared))
-        if _checked(name, expr, schema, plan.name) != TEXT:
+        expr = convert_output_units(plan, _resolve_refs(declared))
+        if _validate_column(name, expr, schema, plan.name) != TEXT:
             raise DefinitionError(
                 f"column {name!r} is not a string, but text models only accept strings",
                 "Remove the column, or convert it with cast(str).",
@@ -131,22 +131,22 @@ def token_columns(
 
 def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixColumn, ...]:
     """Returns a column for each numeric or boolean output, including lists."""
-    return _columns(plan, _readable(plan, None), rows, None)
+    return _columns(plan, _readable_outputs(plan, None), rows, None)
 
 
-def _readable(
-    plan: ServicePlan, train: pa.Table | None, max_categories: int = MOST_CATEGORIES
+def _readable_outputs(
+    plan: ServicePlan, train: pa.Table | None, max_categories: int = MAX_CATEGORIES
 ) -> dict[str, Expr]:
     """Returns the numeric, boolean, list and categorical outputs."""
     readable = {
         name: dtype in (*NUMERIC, *LISTS)
-        or (dtype == TEXT and _repeats(train, name, max_categories))
+        or (dtype == TEXT and _is_categorical(train, name, max_categories))
         for name, dtype in output_types(plan).items()
     }
     return {name: Col(name) for name, is_readable in readable.items() if is_readable}
 
 
-def _repeats(train: pa.Table | None, name: str, max_categories: int) -> bool:
+def _is_categorical(train: pa.Table | None, name: str, max_categories: int) -> bool:
     """Whether most values of a text column are among its categories."""
     if train is None:
         return False
@@ -210,11 +210,11 @@ def compile_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareR
     has_lists = any(column.length is not None for column in columns)
     to_matrix = _matrix_with_lists(plan, columns) if has_lists else matrix_of_rows
     if any(column.categories is not None or column.tokenizer for column in columns):
-        to_matrix = _coded(columns, to_matrix)
-    return computed_rows(plan, columns, to_matrix)
+        to_matrix = _with_encoding(columns, to_matrix)
+    return compile_row_converter(plan, columns, to_matrix)
 
 
-def computed_rows(
+def compile_row_converter(
     plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
 ) -> PrepareRows:
     """Returns a function that evaluates the columns for rows and applies ``to_matrix``."""
@@ -252,12 +252,12 @@ def matrix_of_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Array
     return np.hstack([_inputs(*pair) for pair in zip(columns, values, strict=True)])
 
 
-def _plain(expr: Expr) -> Expr:
+def _resolve_refs(expr: Expr) -> Expr:
     """Replaces each ``ref("view:feature")`` with its output column."""
     if isinstance(expr, Ref):
         return Col(expr.name.replace(":", "__"))
     if isinstance(expr, Call):
-        return Call(expr.op, tuple(_plain(arg) for arg in expr.args), expr.params)
+        return Call(expr.op, tuple(_resolve_refs(arg) for arg in expr.args), expr.params)
     return expr
 
 
@@ -266,23 +266,23 @@ def _columns(
     columns: Mapping[str, Expr],
     rows: pa.Table | None,
     train: pa.Table | None,
-    max_categories: int = MOST_CATEGORIES,
+    max_categories: int = MAX_CATEGORIES,
 ) -> tuple[MatrixColumn, ...]:
     schema, matrix = output_types(plan), []
     for name, declared in columns.items():
-        expr = over_outputs(plan, _plain(declared))
-        dtype = _checked(name, expr, schema, plan.name)
+        expr = convert_output_units(plan, _resolve_refs(declared))
+        dtype = _validate_column(name, expr, schema, plan.name)
         length = _length(plan, expr.names()[0], rows) if dtype in LISTS else None
         categories = None
         if dtype == TEXT:
-            texts = None if train is None else computed(expr, schema, train)
+            texts = None if train is None else compute_column(expr, schema, train)
             categories = () if texts is None else frequent_texts(texts, max_categories)
         if length != 0 or rows is None:
             matrix.append(MatrixColumn(name, expr, length, categories))
     return tuple(matrix)
 
 
-def computed(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> pa.Array:
+def compute_column(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> pa.Array:
     """Evaluates an expression over a table."""
     arrays = {name: _column(rows, name) for name in expr.names()}
     time = pa.nulls(rows.num_rows, pa.timestamp("us", tz="UTC"))
@@ -293,7 +293,7 @@ def frequent_texts(values: pa.Array, limit: int) -> tuple[str, ...]:
     """Returns the strings that occur more than once, most frequent first."""
     counts = pc.value_counts(values.drop_null())
     pairs = zip(counts.field("counts").to_pylist(), counts.field("values").to_pylist(), strict=True)
-    ranking = sorted((-count, text) for count, text in pairs if count >= _LEAST_ROWS)
+    ranking = sorted((-count, text) for count, text in pairs if count >= _MIN_CATEGORY_ROWS)
     return tuple(text for _, text in ranking[:limit])
 
 
@@ -307,7 +307,7 @@ def _length(plan: ServicePlan, output: str, rows: pa.Table | None) -> int:
     return 0 if rows is None else pc.max(pc.list_value_length(_column(rows, output))).as_py() or 0
 
 
-def _checked(name: str, expr: Expr, schema: Mapping[str, DType], service: str) -> DType:
+def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service: str) -> DType:
     subject = f"column {name!r}"
     if any(isinstance(node, QueryTime) for node in walk(expr)):
         raise DefinitionError(
@@ -372,12 +372,12 @@ def matrix_of_rows(rows: Sequence[Values]) -> Matrix:
     return narrowed(np.array(rows, dtype=np.float64))
 
 
-def _coded(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRows:
+def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRows:
     """Wraps ``to_matrix`` to replace strings with category codes or tokens first."""
     codebooks = category_codes(columns)
     codes: list[tuple[int, Callable[[Any], object]]]
     codes = [
-        (i, code_of(codebooks[column.name]))
+        (i, category_encoder(codebooks[column.name]))
         for i, column in enumerate(columns)
         if column.name in codebooks
     ]
@@ -397,7 +397,7 @@ def _coded(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRo
     return prepare
 
 
-def code_of(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
+def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
     """Returns a function that maps a string to its code, None to None, and unknowns to NaN."""
     other = codes.get(OTHER, UNKNOWN)
     return lambda text: None if text is None else codes.get(text, other)
@@ -489,8 +489,8 @@ def _check_length(
 
 def narrowed(values: Floats) -> Matrix:
     """Converts to float32, clipped to its finite range. Modifies ``values``."""
-    np.minimum(values, _LARGEST, out=values)
-    np.maximum(values, -_LARGEST, out=values)
+    np.minimum(values, _MAX_FLOAT32, out=values)
+    np.maximum(values, -_MAX_FLOAT32, out=values)
     return values.astype(np.float32)
 
 

@@ -23,7 +23,7 @@ from tondo.training.package.package import Package
 from tondo.training.package.runtimes import FILES, Runtime
 from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
 
-ORDERS = 128
+PERMUTATIONS = 128
 """The number of column permutations sampled per row; half are the reverse of the others."""
 _TREES = ("lightgbm", "xgboost")
 _UNITS = {"logistic": "log-odds", "softmax": "log-odds", "exp": "logarithm"}
@@ -52,14 +52,16 @@ class Contributions:
 def contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contributions:
     """The contributions of the package's columns for each row; a list counts as one column."""
     columns = inputs_of(package)
-    exact = _of_trees(package, matrix)
+    exact = _tree_contributions(package, matrix)
     if exact is None:
-        return _sampled(runtime, matrix, package.prepare_table(package.samples()), columns)
+        return _sample_contributions(
+            runtime, matrix, package.prepare_table(package.samples()), columns
+        )
     values = np.stack([exact.values[:, :, span].sum(axis=2) for span in columns], axis=2)
     return Contributions(values, exact.base, exact.unit)
 
 
-def library_of_trees(package: Package) -> ModuleType | None:
+def tree_library(package: Package) -> ModuleType | None:
     """Returns the runtime module for a package's tree library, or None for other models."""
     if package.manifest.framework not in _TREES:
         return None
@@ -68,7 +70,7 @@ def library_of_trees(package: Package) -> ModuleType | None:
 
 def gains(package: Package, inputs: int) -> Floats | None:
     """Returns each input's fraction of the total split gain, or None for non-tree models."""
-    library = library_of_trees(package)
+    library = tree_library(package)
     if library is None:
         return None
     split_gains: Floats = library.gains_of(_file(package), inputs)
@@ -81,7 +83,7 @@ def _file(package: Package) -> Path:
 
 def unit_of(package: Package) -> str:
     """Returns the unit of the trees' raw output, or "" if it is the score's unit."""
-    library = library_of_trees(package)
+    library = tree_library(package)
     if library is not None:  # an imported model may have another objective than its family
         return _UNITS.get(library.transform_of(_file(package)), "")
     return _UNITS.get(TRANSFORM_OF.get(package.manifest.objective, "none"), "")
@@ -106,9 +108,9 @@ def feature_names(package: Package) -> list[str]:
     ]
 
 
-def _of_trees(package: Package, matrix: Matrix) -> Contributions | None:
+def _tree_contributions(package: Package, matrix: Matrix) -> Contributions | None:
     """Returns exact SHAP values per input, or None if the model does not support them."""
-    library = library_of_trees(package)
+    library = tree_library(package)
     sizes = category_sizes(package.manifest.columns)
     values = None if library is None else library.contributions_of(_file(package), matrix, sizes)
     if values is None:
@@ -116,35 +118,39 @@ def _of_trees(package: Package, matrix: Matrix) -> Contributions | None:
     return Contributions(values[:, :, :-1], values[:, :, -1], unit_of(package))
 
 
-def _sampled(
+def _sample_contributions(
     runtime: Runtime, matrix: Matrix, background: Matrix, columns: Sequence[slice]
 ) -> Contributions:
     """Estimates contributions by sampling. With the base, they sum exactly to the score."""
     random = np.random.default_rng(0)
-    rows = [_sampled_row(runtime, row, background, columns, random) for row in matrix]
+    rows = [_sample_row(runtime, row, background, columns, random) for row in matrix]
     values, base, error = zip(*rows, strict=True)
     return Contributions(np.stack(values), np.stack(base), error=max(error))
 
 
-def _sampled_row(
+def _sample_row(
     runtime: Runtime,
     row: Matrix,
     background: Matrix,
     columns: Sequence[slice],
     random: np.random.Generator,
 ) -> tuple[Floats, Floats, float]:
-    orders = [random.permutation(len(columns)) for _ in range(ORDERS // 2)]
+    orders = [random.permutation(len(columns)) for _ in range(PERMUTATIONS // 2)]
     orders = [order for each in orders for order in (each, each[::-1])]
-    starts = np.repeat(background[random.integers(0, len(background), ORDERS // 2)], 2, axis=0)
+    starts = np.repeat(
+        background[random.integers(0, len(background), PERMUTATIONS // 2)], 2, axis=0
+    )
     steps = np.repeat(starts[:, None], len(columns) + 1, axis=1)
     for mixed, order in zip(steps, orders, strict=True):
         for step, column in enumerate(order, 1):
             mixed[step:, columns[column]] = row[columns[column]]
-    scores = runtime.predict(steps.reshape(-1, len(row))).reshape(ORDERS, len(columns) + 1, -1)
+    scores = runtime.predict(steps.reshape(-1, len(row))).reshape(
+        PERMUTATIONS, len(columns) + 1, -1
+    )
     changes = np.diff(scores, axis=1)
     values = np.stack(
         [each[np.argsort(order)] for each, order in zip(changes, orders, strict=True)]
     )
-    pairs = values.reshape(ORDERS // 2, 2, *values.shape[1:]).mean(axis=1)
+    pairs = values.reshape(PERMUTATIONS // 2, 2, *values.shape[1:]).mean(axis=1)
     error = float((pairs.std(axis=0, ddof=1) / np.sqrt(len(pairs))).max())
     return values.mean(axis=0).T, scores[:, 0].mean(axis=0), error

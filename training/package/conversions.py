@@ -14,13 +14,13 @@ from tondo.features.errors import BadInput, FeatureError, ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Col, Expr
 
-_EXACT = {"float32": 2**24, "float64": 2**53}
+_EXACT_INT_LIMITS = {"float32": 2**24, "float64": 2**53}
 """The limit below which each float type represents all integers exactly."""
-_CONVERT = (
+_CONVERT_HINT = (
     "Correct the value, or convert the column with columns= in model.py (floor, clip, fill_null) "
     "and import the model again."
 )
-_TOO_LARGE = {
+_TOO_LARGE_HINTS = {
     "float32": "Call the model from a custom_model class, which receives float64.",
     "float64": "Convert the column with cast(str), and parse it in a custom_model class.",
 }
@@ -44,7 +44,7 @@ class Conversion:
         """Raises ``error`` for the first value or list item that the conversion would change."""
         is_whole, low, high = _range(self.dtype)
         largest = _range(self.via)[2]
-        exact = math.inf if self.allows_rounding else _EXACT[self.via]
+        exact = math.inf if self.allows_rounding else _EXACT_INT_LIMITS[self.via]
         for value in values:
             if isinstance(value, list | tuple):
                 self.check(name, value, error)
@@ -53,24 +53,26 @@ class Conversion:
             number = _parse(value) if is_text else value
             if number is None or math.isnan(number):
                 if is_text and value.strip():
-                    raise error(f"{name} has {value!r}, but the model reads a number", _CONVERT)
+                    raise error(
+                        f"{name} has {value!r}, but the model reads a number", _CONVERT_HINT
+                    )
                 if not self.allows_missing:
                     message = f"{name} has a missing value, but the model reads it as {self.dtype}"
-                    raise error(message, _CONVERT)
+                    raise error(message, _CONVERT_HINT)
             elif not low <= number <= high or (is_whole and number % 1):
                 message = f"{name} has {value!r}, but the model reads it as {self.dtype}"
-                raise error(message, _CONVERT)
+                raise error(message, _CONVERT_HINT)
             elif abs(number) > largest or (
                 is_whole and abs(number) >= exact and self._is_rounded(value, number)
             ):
                 raise error(
                     f"{name} has {value!r}, which needs more digits than {self.via} has, the type "
                     "in which the model's inputs are passed",
-                    _TOO_LARGE[self.via],
+                    _TOO_LARGE_HINTS[self.via],
                 )
 
     def _is_rounded(self, value: Any, number: float) -> bool:
-        if isinstance(value, str) and abs(number) >= _EXACT["float64"]:
+        if isinstance(value, str) and abs(number) >= _EXACT_INT_LIMITS["float64"]:
             return True  # parsing may have rounded it already
         return bool(np.array(float(number), self.via).item() != number)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished, is_transient
 from tondo.training.package.child import BUSY_HINT
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.reasons import reason
 
 ENCODER_HINT = (
@@ -29,7 +29,8 @@ def prediction_failure(model: str, error: Exception) -> TondoError:
 def missing_signature(columns: Iterable[str], error: Exception) -> BadInput:
     """The error to report if an MLflow model without a signature fails for these columns."""
     return BadInput(
-        f"the model has no signature, so it got the family's numeric columns ({listed(columns)}), "
+        "the model has no signature, so it got the family's numeric columns "
+        f"({join_names(columns)}), "
         f"and failed: {reason(error)}",
         "Log it with signature=mlflow.models.infer_signature(X), where X is the data frame that "
         "it was fitted on.",

@@ -12,7 +12,7 @@ from tondo.training.package.columns import MatrixColumn
 
 _ITEM = re.compile(r"(.+?)(?:\[(\d+)\]|[._](\d+))")
 """Matches the name of a list item. XGBoost does not allow brackets in names."""
-_MADE_UP = ("f", "Column_", "")
+_DEFAULT_PREFIXES = ("f", "Column_", "")
 """The prefixes that libraries use when generating names for unnamed columns."""
 _GENERIC = re.compile(
     r".*(input|feature|tensor|matrix|placeholder|onnx::|serving_default).*"
@@ -20,12 +20,14 @@ _GENERIC = re.compile(
     re.IGNORECASE,
 )
 """Generic tensor names, which do not identify a column."""
-_SHOWN = 20
+_MAX_LISTED_NAMES = 20
 
 
 def are_positions(names: Sequence[str]) -> bool:
     """Returns whether column names are absent or auto-generated, such as f0 and f1."""
-    default_names = ([f"{prefix}{index}" for index in range(len(names))] for prefix in _MADE_UP)
+    default_names = (
+        [f"{prefix}{index}" for index in range(len(names))] for prefix in _DEFAULT_PREFIXES
+    )
     return not names or list(names) in default_names
 
 
@@ -62,22 +64,22 @@ def match_columns(
     also lists the ``columns`` that the file lacks, but not the ``optional`` ones.
     """
     by_name = _spellings([*columns, *optional])
-    positions = [_place(name, by_name) for name in names]
+    positions = [_resolve_input(name, by_name) for name in names]
     used_columns = list(dict.fromkeys(column for column, _ in filter(None, positions)))
     unknown = [name for name, position in zip(names, positions, strict=True) if position is None]
     missing = [column.name for column in columns if column not in used_columns]
     if unknown:
         raise BadInput(
-            f"the file has {listed(names)}, but the family has "
-            f"{listed(column.name for column in (*columns, *optional))}"
-            f"{_lacking('family', unknown)}{_lacking('file', missing)}",
+            f"the file has {join_names(names)}, but the family has "
+            f"{join_names(column.name for column in (*columns, *optional))}"
+            f"{_describe_missing('family', unknown)}{_describe_missing('file', missing)}",
             "Rename the file's columns to match the family's, or declare those that the file "
             "reads as columns= in model.py. Nothing was registered.",
         )
     sizes = Counter(column for column, _ in filter(None, positions))
     if positions != [(column, item) for column in used_columns for item in range(sizes[column])]:
         raise BadInput(
-            f"the items of a list are out of order in the file: {listed(names)}",
+            f"the items of a list are out of order in the file: {join_names(names)}",
             "Keep each list's items adjacent and in index order.",
         )
     return used_columns
@@ -107,7 +109,9 @@ def _spellings(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
     } | by_name
 
 
-def _place(name: str, by_name: Mapping[str, MatrixColumn]) -> tuple[MatrixColumn, int] | None:
+def _resolve_input(
+    name: str, by_name: Mapping[str, MatrixColumn]
+) -> tuple[MatrixColumn, int] | None:
     """Resolves an input name to its column and item index, or None if it is unknown."""
     column = by_name.get(name)
     if column is not None and column.length is None:
@@ -119,12 +123,16 @@ def _place(name: str, by_name: Mapping[str, MatrixColumn]) -> tuple[MatrixColumn
     return column, int(item[2] or item[3])
 
 
-def _lacking(side: str, names: Sequence[str]) -> str:
-    return f"; the {side} lacks {listed(names)}" if names else ""
+def _describe_missing(side: str, names: Sequence[str]) -> str:
+    return f"; the {side} lacks {join_names(names)}" if names else ""
 
 
-def listed(names: Iterable[str]) -> str:
+def join_names(names: Iterable[str]) -> str:
     """Joins names for a message, truncating long lists."""
     all_names = list(names)
-    suffix = f" and {len(all_names) - _SHOWN} more" if len(all_names) > _SHOWN else ""
-    return ", ".join(all_names[:_SHOWN]) + suffix
+    suffix = (
+        f" and {len(all_names) - _MAX_LISTED_NAMES} more"
+        if len(all_names) > _MAX_LISTED_NAMES
+        else ""
+    )
+    return ", ".join(all_names[:_MAX_LISTED_NAMES]) + suffix

@@ -15,12 +15,12 @@ import pyarrow.compute as pc
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.language.expressions import Col, Expr, fits
+from tondo.features.language.expressions import Col, Expr, fits_int64
 from tondo.features.language.types import infer
 from tondo.features.values.dtypes import DType, to_arrow
-from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed, output_types
+from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, compute_column, output_types
 from tondo.training.package.conversions import Conversion
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.input_checks import check_table
 
 _BOOLS = {"true": 1, "false": 0}
@@ -39,7 +39,7 @@ class FamilyRows:
 
     def values(self, column: MatrixColumn) -> pa.Array:
         """The values of a column."""
-        return computed(column.expr, output_types(self.plan), self.table)
+        return compute_column(column.expr, output_types(self.plan), self.table)
 
     def distinct(self, column: MatrixColumn) -> list[Any]:
         """The distinct values of a column, without null."""
@@ -110,11 +110,11 @@ def as_categories(
     if dtype == TEXT:
         dtype = "int" if all(isinstance(each, int) for each in categories) else "float"
         expr = expr.cast(dtype)
-    values = [_converted(each, dtype) if dtype in NUMERIC else None for each in categories]
+    values = [_convert_category(each, dtype) if dtype in NUMERIC else None for each in categories]
     valid_values = [value for value in values if value is not None]
     if valid_values:
         table = pa.table({"value": pa.array(values, to_arrow(dtype))})
-        keys = computed(_as_text(Col("value"), dtype), {"value": dtype}, table).to_pylist()
+        keys = compute_column(_as_text(Col("value"), dtype), {"value": dtype}, table).to_pylist()
         # A category that the column cannot hold still takes up its code.
         texts = tuple(key or f"not {each!r}" for key, each in zip(keys, categories, strict=True))
         converted = replace(column, expr=_as_text(expr, dtype), categories=texts)
@@ -122,7 +122,8 @@ def as_categories(
         if is_readable and len(set(texts)) == len(texts):
             return converted
     raise BadInput(
-        f"the model reads {column.name} as the categories {listed(map(repr, categories))}, which "
+        f"the model reads {column.name} as the categories "
+        f"{join_names(map(repr, categories))}, which "
         f"do not match the family's values of type {rows.dtype(column)}",
         "Compute the column as the model was fitted on it, with columns= in model.py.",
     )
@@ -132,7 +133,7 @@ def _as_text(expr: Expr, dtype: DType) -> Expr:
     return (expr + 0.0 if dtype == "float" else expr).cast(str)  # adding turns -0.0 into 0.0
 
 
-def _converted(category: Any, dtype: DType) -> float | None:
+def _convert_category(category: Any, dtype: DType) -> float | None:
     """Converts a category to a numeric type, or returns None if that is not possible."""
     if isinstance(category, str):
         category = _BOOLS.get(category.lower(), category)
@@ -144,5 +145,5 @@ def _converted(category: Any, dtype: DType) -> float | None:
             return bool(number) if number in (0, 1) else None
         is_exact = isinstance(category, int) or str(category).isdecimal()
         whole = int(category if is_exact else number)
-        return whole if number.is_integer() and fits(whole) else None
+        return whole if number.is_integer() and fits_int64(whole) else None
     return None

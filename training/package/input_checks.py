@@ -15,8 +15,8 @@ from tondo.training.package.columns import (
     PrepareRows,
     PrepareTable,
     Values,
-    computed,
-    computed_rows,
+    compile_row_converter,
+    compute_column,
     error_types,
     input_names,
     output_types,
@@ -33,12 +33,12 @@ def check_table(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Ta
     """Raises BadInput if a conversion would change a value of the table."""
     for column in columns:
         if column.conversion:
-            values = computed(column.conversion.source, output_types(plan), table)
+            values = compute_column(column.conversion.source, output_types(plan), table)
             values = pc.list_flatten(values) if pa.types.is_nested(values.type) else values
             column.conversion.check(column.name, pc.unique(values).to_pylist())
 
 
-def checking_tables(
+def with_table_checks(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareTable
 ) -> PrepareTable:
     """Wraps ``prepare`` to reject tables with values that a conversion would change."""
@@ -50,7 +50,7 @@ def checking_tables(
     return check_and_prepare
 
 
-def checking_rows(
+def with_row_checks(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareRows
 ) -> PrepareRows:
     """Wraps ``prepare`` to reject rows with values that a conversion would change.
@@ -65,7 +65,7 @@ def checking_rows(
         for index, ((name, conversion), error) in enumerate(checks):
             conversion.check(name, [row[index] for row in rows], error)
 
-    check_sources = computed_rows(plan, sources, check)
+    check_sources = compile_row_converter(plan, sources, check)
 
     def check_and_prepare(rows: Sequence[Values]) -> Matrix:
         check_sources(rows)

@@ -9,10 +9,10 @@ from typing import Any
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.training.package.columns import MatrixColumn, output_types
-from tondo.training.package.file_columns import is_generic, listed
+from tondo.training.package.file_columns import is_generic, join_names
 from tondo.training.package.fitted_types import FamilyRows
 
-_USUAL_UNKNOWN_SHARE = 0.05
+_MAX_UNKNOWN_FRACTION = 0.05
 
 
 def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
@@ -21,7 +21,7 @@ def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: 
     ``tensor`` is the name of its only input. Raises BadInput if that names another feature.
     """
     if len(columns) != 1:
-        order = listed(column.name for column in columns)
+        order = join_names(column.name for column in columns)
         return f"no input names were found, so it gets them in this order: {order}"
     if is_generic(tensor):
         return ""
@@ -43,9 +43,9 @@ def unknown_categories_remark(
     pairs = rows.values(column).drop_null().value_counts().to_pylist()
     counts = Counter({each["values"]: each["counts"] for each in pairs})
     unknown = Counter({value: count for value, count in counts.items() if value not in known})
-    normalized = {_normalized(value) for value in known}
-    is_respelled = any(_normalized(value) in normalized for value in unknown)
-    if not is_respelled and unknown.total() <= _USUAL_UNKNOWN_SHARE * counts.total():
+    normalized = {_normalize(value) for value in known}
+    is_respelled = any(_normalize(value) in normalized for value in unknown)
+    if not is_respelled and unknown.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
         return ""
     return (
         f"{100 * unknown.total() / counts.total():.3g}% of the values of {column.name} are not "
@@ -53,5 +53,5 @@ def unknown_categories_remark(
     )
 
 
-def _normalized(value: object) -> str:
+def _normalize(value: object) -> str:
     return str(value).strip().casefold()

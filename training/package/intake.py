@@ -16,7 +16,7 @@ from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.child import ask_child, with_retries
-from tondo.training.package.parity import hardened
+from tondo.training.package.parity import with_edge_cases
 from tondo.training.package.reasons import reason
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure, read_booster
@@ -56,7 +56,7 @@ class FileInputs:
 
 
 @dataclass(frozen=True, slots=True)
-class GivenModel:
+class ExternalModel:
     """An imported model that is ready to package: its framework and its file content."""
 
     framework: str
@@ -64,7 +64,7 @@ class GivenModel:
 
 
 @dataclass(frozen=True, slots=True)
-class Expected:
+class ImportSpec:
     """The inputs and outputs that an imported model must match.
 
     Attributes:
@@ -92,26 +92,26 @@ class Expected:
     outputs: Sequence[str] = ()
 
 
-def take_in(path: Path, expected: Expected) -> GivenModel:
+def ingest_model_file(path: Path, expected: ImportSpec) -> ExternalModel:
     """Checks a model file in a child process, and scores some rows with it.
 
     Raises NotFound, BadInput if no runtime reads this type of file, and DamagedData with the reason
     if the file is damaged, malicious or expects different columns.
     """
-    content = _ask(path, orjson.dumps(asdict(expected)).decode())
-    return GivenModel(KINDS[path.suffix.lower()], content)
+    content = _check_in_child(path, orjson.dumps(asdict(expected)).decode())
+    return ExternalModel(KINDS[path.suffix.lower()], content)
 
 
 def inputs_of(path: Path) -> FileInputs:
     """Checks the structure of a model file in a child process, and reads its inputs.
 
-    Raises the same errors as ``take_in``. A file that passes is safe to parse.
+    Raises the same errors as ``ingest_model_file``. A file that passes is safe to parse.
     """
-    data = orjson.loads(_ask(path))
+    data = orjson.loads(_check_in_child(path))
     return FileInputs(tuple(data["names"]), data["count"], data["tensor"])
 
 
-def _ask(path: Path, *arguments: str) -> bytes:
+def _check_in_child(path: Path, *arguments: str) -> bytes:
     if path.suffix.lower() not in KINDS:
         raise BadInput(
             f"{path.name} is not a supported type of model file",
@@ -137,7 +137,7 @@ def _ask(path: Path, *arguments: str) -> bytes:
         ) from None
 
 
-def named(path: Path) -> list[str]:
+def read_input_names(path: Path) -> list[str]:
     """Reads a model file's input names. Call this only in a child process."""
     kind = KINDS[path.suffix.lower()]
     if kind == "onnx":
@@ -154,9 +154,9 @@ def named(path: Path) -> list[str]:
         return []  # the structure check reports the problem
 
 
-def inspected(path: Path) -> FileInputs:
+def inspect_model_file(path: Path) -> FileInputs:
     """Checks a model file as plain data, and reads its inputs. Call it only in a child process."""
-    kind, names = KINDS[path.suffix.lower()], named(path)
+    kind, names = KINDS[path.suffix.lower()], read_input_names(path)
     count = len(names)
     _refuse_unsupported(kind, path)
     if kind == "onnx":
@@ -164,7 +164,7 @@ def inspected(path: Path) -> FileInputs:
 
         count = len(input_columns(path.read_bytes()))
         with tempfile.TemporaryDirectory() as folder:
-            _checked_onnx(path, Path(folder), Expected(count or _ANY_WIDTH))
+            _validate_onnx(path, Path(folder), ImportSpec(count or _ANY_WIDTH))
         return FileInputs(tuple(names), count, only_input(path.read_bytes()))
     if kind != "torch":
         if kind == "xgboost":
@@ -174,7 +174,7 @@ def inspected(path: Path) -> FileInputs:
     return FileInputs(tuple(names), count)
 
 
-def tried(path: Path, expected: Expected) -> bytes:
+def verify_model_file(path: Path, expected: ImportSpec) -> bytes:
     """Tests a model and returns the file for its runtime. Call it only in a child process."""
     kind = KINDS[path.suffix.lower()]
     if expected.fill is not None and kind != "onnx":
@@ -187,11 +187,11 @@ def tried(path: Path, expected: Expected) -> bytes:
             _refuse_unsupported(kind, path)
             check_structure(kind, path, expected.columns)
             _write_native(kind, path, file, expected)
-        _try(open_runtime(kind, file.parent, expected.answer), expected)
+        _smoke_test(open_runtime(kind, file.parent, expected.answer), expected)
         return file.read_bytes()
 
 
-def _write_native(kind: str, path: Path, file: Path, expected: Expected) -> None:
+def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> None:
     classes = expected.classes
     if kind == "xgboost":
         from tondo.training.package.runtimes.xgboost import rewrite
@@ -208,12 +208,12 @@ def _write_native(kind: str, path: Path, file: Path, expected: Expected) -> None
     elif kind == "lightgbm":
         text = path.read_text("utf-8")
         fits = lightgbm_files.field(text, "num_tree_per_iteration") == [str(len(classes))]
-        file.write_bytes(lightgbm_files.rewritten(text, classes if fits else ()).encode())
+        file.write_bytes(lightgbm_files.rewrite_model(text, classes if fits else ()).encode())
     else:
         file.write_bytes(path.read_bytes())
 
 
-def _checked_onnx(path: Path, folder: Path, expected: Expected) -> bytes:
+def _validate_onnx(path: Path, folder: Path, expected: ImportSpec) -> bytes:
     """Merges an ONNX model's inputs into one, validates it, and returns its bytes."""
     from tondo.training.package.onnx_inputs import with_one_input
 
@@ -224,11 +224,13 @@ def _checked_onnx(path: Path, folder: Path, expected: Expected) -> bytes:
     return content
 
 
-def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
+def _write_onnx(path: Path, file: Path, expected: ImportSpec) -> None:
     from tondo.training.package.onnx_models import with_classes, with_fill, with_scores_last
 
     answer = expected.answer
-    content = with_scores_last(_checked_onnx(path, file.parent, expected), answer, expected.outputs)
+    content = with_scores_last(
+        _validate_onnx(path, file.parent, expected), answer, expected.outputs
+    )
     file.write_bytes(content)
     fill = _needed_fill(path, file.parent, expected) if expected.fills_as_needed else expected.fill
     if fill is not None and not np.isnan(fill).all():
@@ -239,12 +241,12 @@ def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
     # The runtime reads the last score, which is the positive class of a binary model.
     is_binary = answer.kind == "probability" and (width == 2 or expected.has_classes)
     if width != (len(answer.names) or 1) and not is_binary:
-        raise _wrong_width(width, answer)
+        raise _width_error(width, answer)
     if expected.classes:
         file.write_bytes(with_classes(content, expected.classes, width))
 
 
-def _needed_fill(path: Path, folder: Path, expected: Expected) -> tuple[float, ...]:
+def _needed_fill(path: Path, folder: Path, expected: ImportSpec) -> tuple[float, ...]:
     """Returns fill values for the ONNX inputs that cannot be missing, and NaN for the rest."""
     from tondo.training.package.onnx_inputs import input_columns
 
@@ -270,12 +272,12 @@ def _refuse_unsupported(kind: str, path: Path) -> None:
     )
 
 
-def _try(runtime: Runtime, expected: Expected) -> None:
+def _smoke_test(runtime: Runtime, expected: ImportSpec) -> None:
     answer, sizes = expected.answer, expected.categories
-    matrix = hardened(np.zeros((1, expected.columns), dtype=np.float32), sizes)
+    matrix = with_edge_cases(np.zeros((1, expected.columns), dtype=np.float32), sizes)
     scores = _scores(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
-        raise _wrong_width(scores.size // len(matrix), answer)
+        raise _width_error(scores.size // len(matrix), answer)
     # Skip extreme rows: they would corrupt every score of a model that mixes rows in a batch.
     incomplete_rows = matrix[
         np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME).any(axis=1)
@@ -301,7 +303,7 @@ def _scores(runtime: Runtime, matrix: Matrix) -> Floats:
         ) from error
 
 
-def _wrong_width(width: int, answer: Answer) -> DamagedData:
+def _width_error(width: int, answer: Answer) -> DamagedData:
     return DamagedData(
         f"it returns {width} numbers for a row, but a {answer.kind} output has "
         f"{len(answer.names) or 1}",
@@ -312,6 +314,6 @@ def _wrong_width(width: int, answer: Answer) -> DamagedData:
 def _in_child(path: str, expected: str = "") -> bytes:
     """Runs in the child process: inspects the file, or tests it if ``expected`` is given."""
     if not expected:
-        return orjson.dumps(inspected(Path(path)))
+        return orjson.dumps(inspect_model_file(Path(path)))
     data = orjson.loads(expected)
-    return tried(Path(path), Expected(**{**data, "answer": Answer(**data["answer"])}))
+    return verify_model_file(Path(path), ImportSpec(**{**data, "answer": Answer(**data["answer"])}))

@@ -20,7 +20,7 @@ from tondo.training.package.fitted_types import FamilyRows, as_categories, as_nu
 _TREE, _END = "\nTree=", "\nend of trees"
 _SCORES = ("leaf_value", "internal_value", "leaf_const", "leaf_coeff")
 _ONE_VS_ALL = ("multiclassova", "multiclass_ova", "ova", "ovr")
-_LARGEST = float(np.finfo(np.float32).max)
+_MAX_FLOAT32 = float(np.finfo(np.float32).max)
 
 
 def field(text: str, name: str) -> list[str]:
@@ -52,7 +52,7 @@ def split_thresholds(text: str) -> dict[int, Floats]:
     for tree in _sections(text)[1]:
         names = ("split_feature", "threshold", "decision_type")
         for index, threshold, kind in zip(*(field(tree, name) for name in names), strict=True):
-            if not int(kind) & 1 and abs(float(threshold)) < _LARGEST:
+            if not int(kind) & 1 and abs(float(threshold)) < _MAX_FLOAT32:
                 thresholds[int(index)].add(float(threshold))
     return {index: np.array(sorted(values)) for index, values in thresholds.items()}
 
@@ -159,7 +159,7 @@ def _assignments(
     return ways.get(len(lists), [])
 
 
-def rewritten(text: str, indexes: Sequence[int] = ()) -> str:
+def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
     """Rewrites a model to read float32 inputs and return the given classes in order.
 
     A threshold lies halfway between two training values, and is often a round number like 0.2,
@@ -167,7 +167,7 @@ def rewritten(text: str, indexes: Sequence[int] = ()) -> str:
     Class 0 negates a binary model.
     """
     head, trees, tail = _sections(text)
-    trees = [_changed(tree, "threshold", _rounded) for tree in trees]
+    trees = [_map_field(tree, "threshold", _round_threshold) for tree in trees]
     if len(indexes) > 1:
         rounds = range(0, len(trees), len(indexes))
         trees = [trees[start + index] for start in rounds for index in indexes]
@@ -177,16 +177,16 @@ def rewritten(text: str, indexes: Sequence[int] = ()) -> str:
                 f"its objective {objective} has no class 0", "Remove --positive-class."
             )
         for name in _SCORES:
-            trees = [_changed(tree, name, lambda value: -value) for tree in trees]
+            trees = [_map_field(tree, name, lambda value: -value) for tree in trees]
     head = re.sub(r"\ntree_sizes=.*", "", head)  # offsets of the trees, which are optional
     return head + "".join(f"{_TREE}{number}\n{tree}" for number, tree in enumerate(trees)) + tail
 
 
-def _rounded(threshold: float) -> float:
-    return float(np.float32(threshold)) if abs(threshold) < _LARGEST else threshold
+def _round_threshold(threshold: float) -> float:
+    return float(np.float32(threshold)) if abs(threshold) < _MAX_FLOAT32 else threshold
 
 
-def _changed(tree: str, name: str, change: Callable[[float], float]) -> str:
+def _map_field(tree: str, name: str, change: Callable[[float], float]) -> str:
     line = f"{name}=" + " ".join(f"{change(float(word)):.17g}" for word in field(tree, name))
     return re.sub(rf"^{name}=.*$", line, tree, flags=re.MULTILINE)
 

@@ -59,7 +59,7 @@ class Manifest:
     """The version of the time zone database in training; stored only if ``in_zone`` is used."""
 
     @property
-    def _is_latest(self) -> bool:
+    def _needs_format_3(self) -> bool:
         has_other = any((each.categories or ("",))[-1] == OTHER for each in self.columns)
         return has_other or self.framework == "python"
 
@@ -69,8 +69,8 @@ class Manifest:
         is_v1 = self.answer.is_single and not self.answer.names and is_plain
         parts = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
         data = {  # the digest depends on the key order
-            "format": 3 if self._is_latest else 1 if is_v1 else 2,
-            **{name: getattr(self, name) for name in _PLAIN},
+            "format": 3 if self._needs_format_3 else 1 if is_v1 else 2,
+            **{name: getattr(self, name) for name in _STRING_FIELDS},
             "output": self.answer.kind,
             **parts,
             "plan": to_data(self.plan),
@@ -99,7 +99,7 @@ def _conversion_data(conversion: Conversion) -> dict[str, Any]:
     return data | {"source": to_data(conversion.source)}
 
 
-_PLAIN = (
+_STRING_FIELDS = (
     "family",
     "framework",
     "framework_version",
@@ -121,10 +121,10 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
             for name, entry in dict(data.get("conversions", {})).items()
         }
         columns = tuple(
-            replace(_column(*column), conversion=conversions.get(column[0]))
+            replace(_parse_column(*column), conversion=conversions.get(column[0]))
             for column in data["columns"]
         )
-        plain = {name: data[name] for name in _PLAIN}
+        plain = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = stored_plan(data["plan"]), Parity(**data["parity"])
         answer = answer_of(data)
     except (KeyError, TypeError, ValueError) as error:
@@ -134,7 +134,7 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
     return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **plain)
 
 
-def _column(
+def _parse_column(
     name: str,
     expr: Any,
     length: int | None = None,
@@ -147,10 +147,10 @@ def _column(
 
 def stored_plan(data: Any) -> ServicePlan:
     """Parses a service plan. Results are cached, so models share identical plans."""
-    return _plan(canonical(data))
+    return _parse_plan(canonical(data))
 
 
 @functools.lru_cache(maxsize=1_024)
-def _plan(text: bytes) -> ServicePlan:
+def _parse_plan(text: bytes) -> ServicePlan:
     plan: ServicePlan = from_data(orjson.loads(text))
     return plan

@@ -8,7 +8,7 @@ import numpy as np
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
-from tondo.features.online.served import Group, ServedMany
+from tondo.features.online.served import OutputGroup, ServedBatch
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import (
     NUMERIC,
@@ -18,7 +18,7 @@ from tondo.training.package.columns import (
     output_types,
 )
 
-PrepareMany = Callable[[ServedMany], Matrix]
+PrepareMany = Callable[[ServedBatch], Matrix]
 
 
 def compile_many(
@@ -40,7 +40,7 @@ def compile_many(
     for index, name in enumerate(names):
         columns_of.setdefault(outputs.index(name), []).append(index)
 
-    def prepare_many(served: ServedMany) -> Matrix:
+    def prepare_many(served: ServedBatch) -> Matrix:
         matrix = np.empty((len(served), len(names)), np.float32)
         for group in served.groups:
             _fill(matrix, group, columns_of)
@@ -54,7 +54,7 @@ def one_by_one(prepare: PrepareRows) -> PrepareMany:
     return lambda served: prepare([row.values for row in served])
 
 
-def _fill(matrix: Matrix, group: Group, columns_of: Mapping[int, Sequence[int]]) -> None:
+def _fill(matrix: Matrix, group: OutputGroup, columns_of: Mapping[int, Sequence[int]]) -> None:
     """Writes a group's columns into the matrix."""
     pairs = [
         (index, number)

@@ -15,15 +15,15 @@ from tondo.training.package.package import Package, load_package
 from tondo.training.package.runtimes import Runtime
 from tondo.training.package.samples import rows_of
 
-_COPIES = 32
-_ENOUGH = 32 << 20
-_LEAST = 4_096
-_TRIES, _BATCHES = 200, 5
-_ENOUGH_NS = 500_000_000
+_MAX_COPIES = 32
+_TARGET_BYTES = 32 << 20
+_MIN_BYTES = 4_096
+_PROFILE_ROWS, _BATCHES = 200, 5
+_TIME_BUDGET_NS = 500_000_000
 """The time budget for profiling a slow model."""
 
 
-def give_back() -> None:
+def release_memory() -> None:
     """Returns freed memory to the system, which glibc would keep. Does nothing without glibc."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
@@ -37,9 +37,9 @@ def resident_bytes(package: Package) -> int:
     process already has. Call it in a separate process that has loaded the model before.
     """
     process, copies = psutil.Process(), list[tuple[PrepareRows, Runtime]]()
-    give_back()
+    release_memory()
     before = after = process.memory_info().rss
-    while len(copies) < _COPIES and after - before < _ENOUGH:
+    while len(copies) < _MAX_COPIES and after - before < _TARGET_BYTES:
         copy = load_package(package.path, package.digest)
         runtime = copy.open_runtime()
         copy.warm(runtime)
@@ -47,12 +47,12 @@ def resident_bytes(package: Package) -> int:
             return runtime.own_bytes()
         copies.append((copy.prepare, runtime))
         after = process.memory_info().rss
-    return max((after - before) // len(copies), _LEAST)
+    return max((after - before) // len(copies), _MIN_BYTES)
 
 
 def profile_of(package: Package) -> dict[str, float]:
     """Measures median CPU microseconds per row, alone and batched, and the package size."""
-    rows = rows_of(package.plan, package.samples().slice(0, _TRIES))
+    rows = rows_of(package.plan, package.samples().slice(0, _PROFILE_ROWS))
     runtime = package.shared_runtime()
     package.warm(runtime)
 
@@ -63,7 +63,7 @@ def profile_of(package: Package) -> dict[str, float]:
             runtime.predict(package.prepare(batch))
             ended = time.thread_time_ns()
             durations.append((ended - started) / len(batch))
-            if ended - profile_start > _ENOUGH_NS:
+            if ended - profile_start > _TIME_BUDGET_NS:
                 break
         return statistics.median(durations) / 1e3
 

@@ -20,11 +20,11 @@ ARCHIVE = ".mlflow"
 """The suffix of an archived MLflow model folder."""
 _DATA_ARCHIVE = ".mlflow-data"
 """The suffix of a data-only model archive, which needs no permission to run code."""
-_DATA = (".json", ".lgb", ".onnx", ".txt", ".ubj", ".xgb")
+_DATA_SUFFIXES = (".json", ".lgb", ".onnx", ".txt", ".ubj", ".xgb")
 _SIGNATURE, _MODEL = "tondo-signature.json", "model"
 CODE = "mlflow-code"
 """The folder for the modules that were logged with ``code_paths``, which a pickle may need."""
-_SAVE_AGAIN = "Save the model again with MLflow, or import the model file itself."
+_SAVE_AGAIN_HINT = "Save the model again with MLflow, or import the model file itself."
 _FILES = {"xgboost": "data", "lightgbm": "data", "onnx": "data", "sklearn": "pickled_model"}
 """The MLmodel key that holds the filename, for each single-file flavor."""
 _XGBOOST_OPTIONS = (
@@ -38,7 +38,7 @@ XGBoost is the only single-file flavor that forwards a signature's parameters.
 
 
 @dataclass(frozen=True, slots=True)
-class Logged:
+class MlflowSettings:
     """The settings with which MLflow calls a model file.
 
     ``columns`` and ``types`` come from the input signature, and ``outputs`` from the output
@@ -55,12 +55,12 @@ class Logged:
     has_code: bool = False
 
 
-def file_in(folder: Path, scratch: Path) -> Path:
+def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
     """Returns the model file in an MLflow folder, or an archive created in ``scratch``.
 
-    The archive holds the file and its MLflow settings, for ``unpacked``. If ``Logged`` cannot
-    express the settings, the whole folder is archived and served by MLflow. Raises BadInput if the
-    folder is not an MLflow model or the model cannot predict.
+    The archive holds the file and its MLflow settings, for ``unpack_model``. If ``MlflowSettings``
+    cannot express the settings, the whole folder is archived and served by MLflow. Raises BadInput
+    if the folder is not an MLflow model or the model cannot predict.
     """
     try:
         metadata = yaml.safe_load((folder / "MLmodel").read_text())
@@ -68,7 +68,7 @@ def file_in(folder: Path, scratch: Path) -> Path:
         flavors = metadata["flavors"]
         flavor = next((name for name in _FILES if name in flavors), None)
         file = None if flavor is None else folder / str(flavors[flavor][_FILES[flavor]])
-        logged = None if flavor is None else _logged(metadata, flavor)
+        logged = None if flavor is None else _parse_settings(metadata, flavor)
         code = None if flavor is None else flavors[flavor].get("code")
     except FileNotFoundError:
         raise BadInput(
@@ -77,7 +77,9 @@ def file_in(folder: Path, scratch: Path) -> Path:
         ) from None
     except (yaml.YAMLError, AttributeError, KeyError, OSError, TypeError, ValueError) as error:
         cause = f"it has no entry {error}" if isinstance(error, KeyError) else error
-        raise DamagedData(f"{folder / 'MLmodel'} cannot be read: {cause}", _SAVE_AGAIN) from error
+        raise DamagedData(
+            f"{folder / 'MLmodel'} cannot be read: {cause}", _SAVE_AGAIN_HINT
+        ) from error
     if file is None or logged is None:
         if "python_function" not in flavors:
             raise BadInput(
@@ -88,11 +90,11 @@ def file_in(folder: Path, scratch: Path) -> Path:
         return Path(zip_path).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:
         raise DamagedData(f"{folder / 'MLmodel'} names a file outside of its folder")
-    modules = _code_files(folder, str(code)) if code and file.suffix not in _DATA else {}
+    modules = _code_files(folder, str(code)) if code and file.suffix not in _DATA_SUFFIXES else {}
     logged = replace(logged, has_code=bool(modules))
-    if logged == Logged() or not file.is_file():
+    if logged == MlflowSettings() or not file.is_file():
         return file
-    packed = scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA else ARCHIVE}"
+    packed = scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA_SUFFIXES else ARCHIVE}"
     with ZipFile(packed, "w", strict_timestamps=False) as archive:
         archive.writestr(_SIGNATURE, json.dumps({"file": file.name, **asdict(logged)}))
         archive.write(file, _MODEL)
@@ -129,7 +131,7 @@ def _code_files(folder: Path, code: str) -> dict[str, Path]:
     }
 
 
-def _logged(metadata: Mapping[str, Any], flavor: str) -> Logged | None:
+def _parse_settings(metadata: Mapping[str, Any], flavor: str) -> MlflowSettings | None:
     """Parses a flavor's call settings, or returns None if only MLflow can serve the model."""
     pyfunc, signature = (
         metadata["flavors"].get("python_function") or {},
@@ -148,7 +150,7 @@ def _logged(metadata: Mapping[str, Any], flavor: str) -> Logged | None:
         json.loads(signature.get("outputs") or "[]"), has_tensors=flavor != "onnx"
     )
     if flavor != "xgboost":
-        return Logged(columns, types, method, outputs=outputs)
+        return MlflowSettings(columns, types, method, outputs=outputs)
     model_class = metadata["flavors"][flavor].get("model_class", "xgboost.core.Booster")
     defaults = {
         each["name"]: each["default"] for each in json.loads(signature.get("params") or "[]")
@@ -158,7 +160,7 @@ def _logged(metadata: Mapping[str, Any], flavor: str) -> Logged | None:
         return None
     # Unlike the estimators, a Booster does not stop at its best round.
     rounds = int(end) if end or model_class.endswith(".Booster") else None
-    return Logged(columns, types, method, rounds, outputs)
+    return MlflowSettings(columns, types, method, rounds, outputs)
 
 
 def _column_names(specs: Sequence[Mapping[str, Any]], *, has_tensors: bool) -> tuple[str, ...]:
@@ -171,26 +173,26 @@ def _column_names(specs: Sequence[Mapping[str, Any]], *, has_tensors: bool) -> t
 
 
 @contextmanager
-def unpacked(file: Path) -> Iterator[tuple[Path, Logged]]:
-    """Extracts an archive from ``file_in``, and yields the model file and its settings.
+def unpack_model(file: Path) -> Iterator[tuple[Path, MlflowSettings]]:
+    """Extracts an archive from ``pack_mlflow_model``, and yields the model file and its settings.
 
     Any other file is returned as it is. Raises DamagedData.
     """
     with TemporaryDirectory(prefix="tondo-mlflow-") as directory:
         is_archive = file.suffix in (ARCHIVE, _DATA_ARCHIVE) and is_zipfile(file)
-        yield _extracted(file, Path(directory)) if is_archive else (file, Logged())
+        yield _extract(file, Path(directory)) if is_archive else (file, MlflowSettings())
 
 
-def _extracted(file: Path, folder: Path) -> tuple[Path, Logged]:
+def _extract(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
     try:
         with ZipFile(file) as archive:
             if _SIGNATURE not in archive.namelist():
-                return file, Logged()
+                return file, MlflowSettings()
             if any(member.compress_type != ZIP_STORED for member in archive.infolist()):
                 raise ValueError("it is compressed")
             metadata = json.loads(archive.read(_SIGNATURE))
             model = folder / Path(metadata["file"]).name
-            if file.suffix == _DATA_ARCHIVE and model.suffix not in _DATA:
+            if file.suffix == _DATA_ARCHIVE and model.suffix not in _DATA_SUFFIXES:
                 raise ValueError(f"{model.name} is not only data")
             with archive.open(_MODEL) as source, model.open("wb") as target:
                 shutil.copyfileobj(source, target)
@@ -199,7 +201,7 @@ def _extracted(file: Path, folder: Path) -> tuple[Path, Logged]:
                 raise ValueError("it is not only data")
             archive.extractall(folder, code)
             rounds = metadata.get("rounds")  # clients of earlier releases send only the columns
-            return model, Logged(
+            return model, MlflowSettings(
                 tuple(map(str, metadata["columns"])),
                 dict(metadata.get("types", {})),
                 str(metadata.get("method", "predict")),

@@ -22,10 +22,16 @@ from tondo.training.package.columns import OTHER
 _MATRIX = "tondo_matrix"
 UNSEEN = "tondo: any other text"
 _TEXT_LISTS = ("cats_strings", "keys_strings")
-_READS_WORDS = ("RegexFullMatch", "StringNormalizer", "StringSplit", "TfIdfVectorizer", "Tokenizer")
+_TEXT_PARSING_OPS = (
+    "RegexFullMatch",
+    "StringNormalizer",
+    "StringSplit",
+    "TfIdfVectorizer",
+    "Tokenizer",
+)
 _FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 _WIDE_INTEGERS = (TensorProto.INT32, TensorProto.INT64, TensorProto.UINT32, TensorProto.UINT64)
-_COPIES = (
+_PASSTHROUGH_OPS = (
     "ArrayFeatureExtractor",
     "Flatten",
     "Gather",
@@ -147,7 +153,7 @@ def with_one_input(
     graph, inputs = model.graph, graph_inputs(model.graph)
     if len(inputs) == 1 and columns[0].is_float32 and len(_sizes(inputs[0])) != 1:
         return content
-    builder, remaining = _Builder(graph, is_exact), list(enumerate(columns))
+    builder, remaining = _InputBuilder(graph, is_exact), list(enumerate(columns))
     for entry in inputs:
         count = len(_names(entry, len(columns) if len(inputs) == 1 else 1))
         builder.feed(entry, remaining[:count], missing or {})
@@ -172,7 +178,7 @@ def require_opset(model: Any) -> None:
         opset.version = max(opset.version, 9)
 
 
-class _Builder:
+class _InputBuilder:
     """Builds the nodes that compute a graph's inputs from the matrix."""
 
     def __init__(self, graph: Any, is_exact: bool) -> None:
@@ -188,7 +194,7 @@ class _Builder:
         if not _is_text(entry):
             values = self._gather([index for index, _ in columns], is_flat)
             if columns[0][1].read_as:
-                values = self._capped(values, np.iinfo(columns[0][1].dtype).max)
+                values = self._cap(values, np.iinfo(columns[0][1].dtype).max)
             self.nodes.append(helper.make_node("Cast", [values], [entry.name], to=_type(entry)))
             return
         texts = []
@@ -201,7 +207,7 @@ class _Builder:
             texts.append(self._node("Gather", self._constant(np.array(table, object)), code))
         self.nodes.append(helper.make_node("Concat", texts, [entry.name], axis=0 if is_flat else 1))
 
-    def _capped(self, values: str, largest: int) -> str:
+    def _cap(self, values: str, largest: int) -> str:
         """Keeps the largest integers of a type from overflowing after they were rounded up."""
         overflow, zero = np.array([largest + 1.0, 0.0], self._dtype)
         limit = self._constant(np.array(np.nextafter(overflow, zero)))
@@ -229,7 +235,7 @@ def _read_as(graph: Any, name: str) -> str:
         if copies.isdisjoint(node.input) or node.op_type in ("Shape", *_READS_FLOAT32):
             continue
         target = next((each.i for each in node.attribute if each.name == "to"), None)
-        is_copy = node.op_type in _COPIES and copies.isdisjoint(node.input[1:])
+        is_copy = node.op_type in _PASSTHROUGH_OPS and copies.isdisjoint(node.input[1:])
         if is_copy or node.op_type == "Concat":
             copies.update(node.output)
         elif node.op_type != "Cast" or target not in _FLOATS:
@@ -255,7 +261,7 @@ def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, s
             continue
         columns, attributes = set().union(*read), {each.name: each for each in node.attribute}
         is_cast = node.op_type == "Cast" and attributes["to"].i != TensorProto.STRING
-        if is_cast or node.op_type in _READS_WORDS:
+        if is_cast or node.op_type in _TEXT_PARSING_OPS:
             raise DamagedData(
                 f"it parses the strings in {', '.join(sorted(columns))} with {node.op_type}, but "
                 "text inputs of ONNX models must be categories",
@@ -267,12 +273,12 @@ def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, s
             vocabulary[column].update(text.decode() for texts in lists for text in texts)
         is_encoder = "values_strings" not in attributes and attributes.keys() & {*_TEXT_LISTS}
         if not is_encoder and node.op_type not in ("Equal", "Shape"):
-            parts = _selected(node, read, constants) or [columns]
+            parts = _trace_columns(node, read, constants) or [columns]
             sources |= dict.fromkeys(node.output, parts)
     return vocabulary
 
 
-def _selected(node: Any, read: list[set[str]], constants: Mapping[str, Any]) -> list[set[str]]:
+def _trace_columns(node: Any, read: list[set[str]], constants: Mapping[str, Any]) -> list[set[str]]:
     """The sources of the columns that a node joins or selects; empty if that is not known."""
     is_by_column = any(each.name == "axis" and each.i in (1, -1) for each in node.attribute)
     if node.op_type == "Identity" or (node.op_type == "Concat" and is_by_column):

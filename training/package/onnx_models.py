@@ -18,8 +18,8 @@ from tondo.training.package.output_matching import (
     check_chosen_levels,
     chosen_outputs,
     main_output,
+    match_label_outputs,
     match_outputs,
-    named_like_label,
     unmatched_outputs,
 )
 
@@ -104,7 +104,7 @@ def served_classes(
     if len(outputs) > 1 and (options.chosen or not is_by_class):
         return answer.names if answer.kind == "classes" else ()
     is_one_number = [_width(each) for each in graph.output if each.name in outputs] == [1]
-    if is_one_number and (options.chosen or named_like_label(outputs, answer, options)):
+    if is_one_number and (options.chosen or match_label_outputs(outputs, answer, options)):
         return ()
     return labels
 

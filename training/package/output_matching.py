@@ -16,8 +16,8 @@ from tondo.features.language.expressions import Col, Expr
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.class_matching import TRUE_WORDS, class_key, is_reversed, true_classes
-from tondo.training.package.file_columns import listed
-from tondo.training.package.own_code.main import column_named
+from tondo.training.package.file_columns import join_names
+from tondo.training.package.own_code.main import find_column
 
 _PROBABILITY = re.compile(r"p|pr|probs?|probas?|\w*probabilit(y|ies)")
 _GENERIC = re.compile(
@@ -36,7 +36,7 @@ _LEVEL = re.compile(
 )
 _DECIMAL_POINT = re.compile(r"((?<![\d.])(?<!output_)0|\b[qp]\d\d?(?=[_p]5$))[_p](?=\d)")
 """Exporters replace the point in a name: q0_25, q0p25, p97_5."""
-_READINGS: tuple[Callable[[str], float], ...] = (
+_LEVEL_PARSERS: tuple[Callable[[str], float], ...] = (
     lambda digits: int(digits) / 100,  # p5, p50, p95
     lambda digits: float(f"0.{digits}"),  # q025, q5, q975
     lambda digits: float(f"{digits[0]}.{digits[1:]}"),  # q01, q05, q09
@@ -63,7 +63,8 @@ def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, .
     chosen = options.chosen
     if not set(chosen) <= set(names) or len(set(chosen)) < len(chosen):
         raise BadInput(
-            f"--model-output has {listed(chosen)}, but the model's outputs are {listed(names)}",
+            f"--model-output has {join_names(chosen)}, but the model's outputs are "
+            f"{join_names(names)}",
             "List only the model's outputs, without duplicates.",
         )
     return tuple(map(names.index, chosen))
@@ -93,7 +94,7 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
         return main_output(names, answer, options)
     aliases = {part: label.name for part, label in options.labels.items() if isinstance(label, Col)}
     for parts in (answer.names, [aliases.get(part, part) for part in answer.names]):
-        matches = [column_named(part, names) for part in parts]
+        matches = [find_column(part, names) for part in parts]
         if len(set(matches) - {None}) == len(parts):
             return tuple(index for index in matches if index is not None)
     return ()
@@ -105,7 +106,7 @@ def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) ->
         return (0,)
     subjects = [_subject(name) for name in names]
     indexes = [i for i, subject in enumerate(subjects) if not _AUXILIARY.fullmatch(subject)]
-    candidates = [named_like_label(names, answer, options), indexes]
+    candidates = [match_label_outputs(names, answer, options), indexes]
     if answer.kind == "probability" and len(names) == 2:
         candidates.append([i for i in indexes if _means_true(names[i], options)])
     if answer.kind in ("probability", "classes"):
@@ -118,13 +119,14 @@ def unmatched_outputs(names: Sequence[str], answer: Answer) -> BadInput:
     """Builds the error that tells the user to select outputs with ``--model-output``."""
     if answer.is_single:
         return BadInput(
-            f"the model has the outputs {listed(names)}, and the family's label does not say "
+            f"the model has the outputs {join_names(names)}, and the family's label does not say "
             "which one to serve",
             f"Select one with --model-output, e.g. --model-output {shlex.quote(names[0])}",
         )
     return BadInput(
-        f"the model has the outputs {listed(names)}, but the family has {listed(answer.names)}",
-        f"Pass --model-output with the outputs for {listed(answer.names)}, in this order and "
+        f"the model has the outputs {join_names(names)}, but the family has "
+        f"{join_names(answer.names)}",
+        f"Pass --model-output with the outputs for {join_names(answer.names)}, in this order and "
         "separated by commas.",
     )
 
@@ -137,7 +139,7 @@ def check_positive_output(
     The name alone proves nothing: ``p_chargeback`` may well be the probability of fraud.
     """
     subject = _subject(name)
-    is_other = bool(subject) and not named_like_label([name], Answer(), options)
+    is_other = bool(subject) and not match_label_outputs([name], Answer(), options)
     if is_other and _is_probability(name) and is_reversed(scores, labels):
         raise BadInput(
             f"the model returns {name}, which is lower for the family's positive rows than for "
@@ -151,11 +153,12 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
     if len(names) > 1:
         pairs = zip(names, answer.names, strict=True)
         served = (name if name == part else f"{name} as {part}" for name, part in pairs)
-        return f"it serves the outputs {listed(served)}"
+        return f"it serves the outputs {join_names(served)}"
     remarks = [f"it serves the output {name}" for name in names]
     if answer.kind == "values" and not answer.is_single:
         remarks.append(
-            f"its numbers are matched with the targets by position, as {listed(answer.names)}. If "
+            "its numbers are matched with the targets by position, as "
+            f"{join_names(answer.names)}. If "
             "it was fitted in another order, reorder the label in model.py and import it again"
         )
     return "; ".join(remarks)
@@ -170,21 +173,22 @@ def levels_remark(names: Sequence[str], answer: Answer) -> str:
             return ""
     return (
         "its quantile levels cannot be read from the model, so they are assumed to be "
-        f"{listed(answer.names)}. If it was fitted for other levels, set quantiles= in model.py"
+        f"{join_names(answer.names)}. If it was fitted for other levels, set quantiles= in model.py"
     )
 
 
-def position_of_parts_remark(names: Sequence[str], answer: Answer) -> str:
+def unnamed_outputs_remark(names: Sequence[str], answer: Answer) -> str:
     """Returns a warning that result columns are matched by position, or "" if they are named."""
     if len(answer.names) < 2 or not are_numbered(names) or are_numbered(answer.names):
         return ""
     return (
-        f"predict returns columns without names, which are read as {listed(answer.names)}, in this "
+        "predict returns columns without names, which are read as "
+        f"{join_names(answer.names)}, in this "
         "order. To match them by name, return a data frame with these columns"
     )
 
 
-def named_like_label(names: Sequence[str], answer: Answer, options: OutputOptions) -> list[int]:
+def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) -> list[int]:
     """The outputs that are named after the label, or after the class for which it is true."""
     if len(options.labels) != 1:
         return []
@@ -232,14 +236,14 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     if any(texts.count(text) > 1 for text in texts if text):  # lower_0.8, upper_0.8
         return ()
     family = [round(float(name), 6) for name in answer.names]
-    readings = [[_level(text, read) for text in texts] for read in _READINGS]
+    readings = [[_level(text, read) for text in texts] for read in _LEVEL_PARSERS]
     for levels in readings:
         if all(levels.count(level) == 1 for level in family):
             return tuple(map(levels.index, family))
     if all(set(levels) - {None, *family} for levels in readings):
         raise BadInput(
-            f"the model predicts the quantiles {listed(names)}, but the family has "
-            f"{listed(answer.names)}",
+            f"the model predicts the quantiles {join_names(names)}, but the family has "
+            f"{join_names(answer.names)}",
             "Set quantiles= in model.py to the model's quantile levels.",
         )
     return ()

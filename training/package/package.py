@@ -23,7 +23,7 @@ from tondo.training.package.columns import (
     compile_table,
 )
 from tondo.training.package.digest import tree_digest
-from tondo.training.package.input_checks import checking_rows, checking_tables
+from tondo.training.package.input_checks import with_row_checks, with_table_checks
 from tondo.training.package.manifest import Manifest, manifest_of
 from tondo.training.package.many_rows import PrepareMany, compile_many, one_by_one
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
@@ -129,8 +129,8 @@ def load_package(path: Path, expect_digest: str) -> Package:
         rows = compile_rows(manifest.plan, manifest.columns)
         many = compile_many(manifest.plan, manifest.columns, rows)
     if any(column.conversion for column in manifest.columns):
-        table = checking_tables(manifest.plan, manifest.columns, table)
-        rows = checking_rows(manifest.plan, manifest.columns, rows)
+        table = with_table_checks(manifest.plan, manifest.columns, table)
+        rows = with_row_checks(manifest.plan, manifest.columns, rows)
         many = one_by_one(rows)
     return Package(path, digest, manifest, rows, table, many)
 

@@ -28,7 +28,7 @@ RECORDED_TOLERANCE = 2 * TOLERANCE
 """The tolerance for recorded scores, which may themselves be off by ``TOLERANCE``."""
 FLOAT32_TOLERANCE = 1e-4
 """The tolerance for ONNX models, which use float32 where the original library uses float64."""
-_HARD_ROWS = 256
+_EDGE_CASE_ROWS = 256
 
 
 def decide_parity(
@@ -61,8 +61,10 @@ def decide_parity(
 
     # The result is part of a package's digest, so the stricter check is recorded only if it
     # fails. Otherwise versions of earlier releases could not be rebuilt.
-    parity = compare(hardened(samples, sizes, _HARD_ROWS))
-    extra = np.concatenate([hardened(samples, sizes), _at_thresholds(forest, samples, sizes)])
+    parity = compare(with_edge_cases(samples, sizes, _EDGE_CASE_ROWS))
+    extra = np.concatenate(
+        [with_edge_cases(samples, sizes), _threshold_rows(forest, samples, sizes)]
+    )
     if parity.served == "trees" and (stricter := compare(extra)).served != "trees":
         parity = stricter
     if parity.served != "trees":
@@ -85,7 +87,7 @@ def check_parity(
     if expected is None:
         return Parity(kind, 0, None, "the trainer's scores are not known")
     scores = (runtime or open_runtime(kind, folder, answer)).predict(rows)
-    largest = difference(answer.in_order(expected), scores)
+    largest = difference(answer.sort_quantiles(expected), scores)
     if largest > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
         raise DamagedData(
             f"the scores of {kind} differ from the trainer's by {largest:.2g}",
@@ -109,13 +111,13 @@ def difference(a: Floats, b: Floats, transform: str = "none") -> float:
     return float(np.max(np.abs(a - b) / size, initial=0.0))
 
 
-def hardened(samples: Matrix, categories: Sequence[int] = (), count: int = 0) -> Matrix:
+def with_edge_cases(samples: Matrix, categories: Sequence[int] = (), count: int = 0) -> Matrix:
     """Returns the samples plus ``count`` rows with shuffled, missing and extreme values.
 
     Categorical columns get only valid codes or NaN. The default count covers every category.
     """
     random = np.random.default_rng(0)
-    count = count or max([_HARD_ROWS, *(size + 1 for size in categories)])
+    count = count or max([_EDGE_CASE_ROWS, *(size + 1 for size in categories)])
     rows = np.resize(samples, (count, samples.shape[1])).copy()
     for column in rows.T:
         random.shuffle(column)
@@ -129,11 +131,11 @@ def hardened(samples: Matrix, categories: Sequence[int] = (), count: int = 0) ->
     return np.concatenate([samples, rows, constant])
 
 
-def _at_thresholds(forest: Forest, samples: Matrix, categories: Sequence[int]) -> Matrix:
+def _threshold_rows(forest: Forest, samples: Matrix, categories: Sequence[int]) -> Matrix:
     """Samples in which one number is at the threshold of a split, or just below it."""
     nodes = np.flatnonzero((forest.left != LEAF) & np.isfinite(forest.split))
     nodes = nodes[(np.asarray(categories)[forest.column[nodes]] == 0)]
-    nodes = np.random.default_rng(0).permutation(nodes)[:_HARD_ROWS]
+    nodes = np.random.default_rng(0).permutation(nodes)[:_EDGE_CASE_ROWS]
     thresholds = forest.split[nodes]
     values = np.append(thresholds, np.nextafter(thresholds, np.float32(-np.inf)))
     rows = np.resize(samples, (len(values), samples.shape[1])).copy()

@@ -14,7 +14,7 @@ import orjson
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.training.package.arrays import Floats
-from tondo.training.package.child import MOST_SECONDS, ask_child
+from tondo.training.package.child import CHILD_TIMEOUT_S, ask_child
 from tondo.training.package.columns import input_names
 from tondo.training.package.memory import resident_bytes
 from tondo.training.package.package import load_package
@@ -35,7 +35,7 @@ class Validation:
     resident_bytes: int
 
 
-def validate_in_child(path: Path, digest: str, *, timeout: float = MOST_SECONDS) -> Validation:
+def validate_in_child(path: Path, digest: str, *, timeout: float = CHILD_TIMEOUT_S) -> Validation:
     """Loads a package in a child process and predicts its samples, as rows and as a table.
 
     Raises DamagedData if the child crashes or rejects the package, or if the predictions differ
@@ -64,7 +64,7 @@ def compare_samples(path: Path, digest: str) -> Validation:
         if (path / name).exists():
             check_structure(kind, path / name, len(input_names(package.manifest.columns)))
     samples, runtime = package.samples(), package.open_runtime()
-    expected = package.manifest.answer.in_order(scores_of(samples))
+    expected = package.manifest.answer.sort_quantiles(scores_of(samples))
     by_row = runtime.predict(package.prepare(rows_of(package.plan, samples)))
     by_table = runtime.predict(package.prepare_table(samples))
     largest = max(

@@ -19,7 +19,7 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
-from tondo.training.package.own_code.checks import check_not_classes, unusable_results
+from tondo.training.package.own_code.checks import check_not_classes, reject_unusable_results
 from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.package import (
     BASELINE,
@@ -78,9 +78,9 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     (folder / FILES[content.framework]).write_bytes(content.model)
     outputs = outputs_of(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
-    parity, runtime = _checked_runtime(folder, content, matrix)
-    with closing(runtime), unusable_results():
-        sample_scores, holdout_scores = _checked_scores(folder, content, runtime, matrix)
+    parity, runtime = _select_runtime(folder, content, matrix)
+    with closing(runtime), reject_unusable_results():
+        sample_scores, holdout_scores = _score_and_validate(folder, content, runtime, matrix)
     write_samples(folder, outputs, sample_scores)
     scores = content.answer.series(holdout_scores)
     baseline = Baseline(content.reference, {name: bins_of(part) for name, part in scores.items()})
@@ -102,7 +102,7 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     return load_package(folder, tree_digest(folder))
 
 
-def _checked_scores(
+def _score_and_validate(
     folder: Path, content: PackageContent, runtime: Runtime, samples: Matrix
 ) -> tuple[Floats, Floats]:
     """Scores the samples and the ``score_rows``, and raises if the scores are invalid."""
@@ -115,7 +115,7 @@ def _checked_scores(
     return sample_scores, holdout_scores
 
 
-def _checked_runtime(
+def _select_runtime(
     folder: Path, content: PackageContent, samples: Matrix
 ) -> tuple[Parity, Runtime]:
     """Runs the parity check and returns its result with the selected runtime."""

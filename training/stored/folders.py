@@ -18,14 +18,14 @@ import orjson
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import NotFound
 from tondo.features.system.storage import Storage
-from tondo.training.artifacts import ArtifactStore, copy_tree, delete, part_of
+from tondo.training.artifacts import ArtifactStore, copy_tree, delete, part_path
 from tondo.training.package.digest import files_of, tree_digest
 from tondo.training.stored.near import NearCopies
 
-_WHOLE = ".json"
+_LISTING_SUFFIX = ".json"
 
 
-class _Copy(NamedTuple):
+class _StoredCopy(NamedTuple):
     """One upload of a named entry, with the time of its last write (UTC µs)."""
 
     at: int
@@ -56,7 +56,7 @@ class StoredFolders:
         listing = {"digest": digest, "bytes": sum(file.stat().st_size for file in files)}
         previous, id, folder = self._copies(name), secrets.token_hex(8), self._storage.at(name)
         folder.upload(local, id)
-        folder.write(f"{id}{_WHOLE}", orjson.dumps(listing))
+        folder.write(f"{id}{_LISTING_SUFFIX}", orjson.dumps(listing))
         self._remove(copy for copy in previous if copy.is_complete)
         return digest
 
@@ -70,7 +70,7 @@ class StoredFolders:
     def listing(self, name: str) -> dict[str, Any]:
         """Returns an entry's ``digest`` and size in ``bytes``. Raises NotFound."""
         while True:
-            listing = self._storage.at(name).read(f"{self._latest(name).id}{_WHOLE}")
+            listing = self._storage.at(name).read(f"{self._latest(name).id}{_LISTING_SUFFIX}")
             if listing is not None:  # else it was replaced a moment ago
                 return dict(orjson.loads(listing))
 
@@ -103,30 +103,30 @@ class StoredFolders:
                 return
             delete(path)
 
-    def _latest(self, name: str) -> _Copy:
+    def _latest(self, name: str) -> _StoredCopy:
         complete = [copy for copy in self._copies(name) if copy.is_complete]
         if not complete:
             raise NotFound(f"{name} is not in the storage at {self._storage.root}")
         return max(complete)
 
-    def _copies(self, name: str = "") -> list[_Copy]:
+    def _copies(self, name: str = "") -> list[_StoredCopy]:
         """Lists the copies of one entry, or of all entries."""
-        copies: dict[tuple[str, str], _Copy] = {}
+        copies: dict[tuple[str, str], _StoredCopy] = {}
         for file in (self._storage.at(name) if name else self._storage).found():
             path = file.path.removeprefix(f"{self._storage.root}/")
             name, id, *below = path.split("/")
-            is_listing = not below and id.endswith(_WHOLE) and file.size > 0
-            id = id.removesuffix(_WHOLE) if is_listing else id
-            copy = copies.get((name, id), _Copy(0, name, id))
+            is_listing = not below and id.endswith(_LISTING_SUFFIX) and file.size > 0
+            id = id.removesuffix(_LISTING_SUFFIX) if is_listing else id
+            copy = copies.get((name, id), _StoredCopy(0, name, id))
             at = max(copy.at, file.mtime_ns // 1_000 + SECOND)  # S3 truncates to seconds
-            copies[name, id] = _Copy(at, name, id, copy.is_complete or is_listing)
+            copies[name, id] = _StoredCopy(at, name, id, copy.is_complete or is_listing)
         return list(copies.values())
 
-    def _remove(self, copies: Iterable[_Copy]) -> None:
+    def _remove(self, copies: Iterable[_StoredCopy]) -> None:
         """Removes copies, listings first, so that readers never see a partial copy."""
         for copy in copies:
             folder = self._storage.at(copy.name)
-            folder.remove(f"{copy.id}{_WHOLE}")
+            folder.remove(f"{copy.id}{_LISTING_SUFFIX}")
             folder.remove(copy.id)
 
 
@@ -144,7 +144,7 @@ class StoredArtifacts(ArtifactStore):
     def path(self, digest: str) -> Path:
         digest, _, part = digest.partition("/")
         path = self._folders.path(digest, digest)
-        return part_of(path, part) if part else path
+        return part_path(path, part) if part else path
 
     def __contains__(self, digest: str) -> bool:
         return digest in self._folders

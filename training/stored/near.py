@@ -16,11 +16,11 @@ from pathlib import Path
 from tondo.features.errors import DamagedData
 from tondo.training.artifacts import LocalArtifacts
 
-_MOST_HELD = 256
+_MAX_HELD = 256
 _ABANDONED_SECONDS = 86_400
 _held: OrderedDict[Path, int] = OrderedDict()
 """This process's most recently used copies, held open and locked to prevent eviction."""
-_holding = threading.Lock()
+_held_lock = threading.Lock()
 
 
 class NearCopies:
@@ -95,12 +95,12 @@ def _hold(path: Path) -> bool:
 
     The lock is released when the process exits, even after a crash.
     """
-    with _holding, suppress(FileNotFoundError):
+    with _held_lock, suppress(FileNotFoundError):
         descriptor = os.open(path, os.O_RDONLY)
         if path in _held:
             os.close(_held.pop(path))
         _held[path] = descriptor
-        if len(_held) > _MOST_HELD:
+        if len(_held) > _MAX_HELD:
             os.close(_held.popitem(last=False)[1])
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         # The previous lock holder may have removed it.

@@ -11,18 +11,18 @@ from safetensors.torch import load, save
 from torch import distributed
 from torch.nn import functional
 
-from tondo.training.dataset import Rows
+from tondo.training.dataset import TrainingRows
 from tondo.training.errors import TrainingError
 from tondo.training.metrics import MEASURES, Outcomes, levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.runtimes.network import Network
-from tondo.training.scores import places_among
-from tondo.training.trainers.loading import is_on_disk, rows_at_once
+from tondo.training.scores import in_batch_item_ranks
+from tondo.training.trainers.loading import chunk_rows, is_on_disk
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import Checkpoint, IsUrgent, best_round, is_over, never
 
-_MOST_EPOCHS = 100_003
+_MAX_EPOCHS = 100_003
 _BEST, _NOW, _OPTIMIZER = "best.", "now.", "optimizer."
 """Prefixes of the tensor names in a checkpoint."""
 Tensors = dict[str, torch.Tensor]
@@ -39,11 +39,11 @@ class Examples:
     """Network inputs with their labels and groups."""
 
     inputs: torch.Tensor
-    rows: Rows
+    rows: TrainingRows
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Lesson:
+class _TrainingTensors:
     """The training rows as tensors. ``group`` holds each row's zero-based group index."""
 
     inputs: torch.Tensor
@@ -52,7 +52,7 @@ class _Lesson:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Epochs:
+class TrainingLoop:
     """The training loop for a job's network on ``device``. ``batch`` is the batch size.
 
     Each worker computes a shard of every batch, so the worker count affects only rounding.
@@ -78,7 +78,7 @@ class Epochs:
         epochs, at the end, and when ``is_urgent`` is true. Raises Diverged, or TrainingError if
         the metric cannot be measured.
         """
-        job, run, last = self.job, _Run(self.job.metric, network, optimizer), start
+        job, run, last = self.job, _TrainingState(self.job.metric, network, optimizer), start
         label, group = self._label(network, train.rows.label), None
         if train.rows.group is not None:
             group = torch.from_numpy(np.unique(train.rows.group, return_inverse=True)[1])
@@ -86,14 +86,14 @@ class Epochs:
         # A GPU gets its rows batch by batch, and preprocesses them at negligible cost.
         precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
         inputs = network.ahead(train.inputs) if precompute else train.inputs
-        tensors = _Lesson(inputs, label, group)
+        tensors = _TrainingTensors(inputs, label, group)
         while not run.is_over(job):
             # An epoch draws the same random numbers after a restart.
-            torch.manual_seed(job.seed * _MOST_EPOCHS + len(run.curve))
+            torch.manual_seed(job.seed * _MAX_EPOCHS + len(run.curve))
             network.train()
             for batch in _batches(len(label), group, self.batch):
                 self._step(network, optimizer, tensors, batch)
-            run.add(self._measured(network.eval(), validate, len(run.curve)))
+            run.add(self._validate(network.eval(), validate, len(run.curve)))
             epochs_done = len(run.curve)
             if epochs_done % job.report_every == 0 or run.is_over(job) or is_urgent(epochs_done):
                 last = run.checkpoint()
@@ -104,25 +104,27 @@ class Epochs:
         self,
         network: Network,
         optimizer: torch.optim.Optimizer,
-        tensors: _Lesson,
+        tensors: _TrainingTensors,
         batch: torch.Tensor,
     ) -> None:
         optimizer.zero_grad()
-        shard = _share(batch, tensors.group)
+        shard = _worker_shard(batch, tensors.group)
         if len(shard):
             loss = self._loss(network, tensors, batch, shard)
             (loss * _weight(shard, batch, tensors.group)).backward()
-        _add_up(network)
+        _sum_gradients(network)
         optimizer.step()
 
     def _loss(
-        self, network: Network, tensors: _Lesson, batch: torch.Tensor, shard: torch.Tensor
+        self, network: Network, tensors: _TrainingTensors, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
         """Returns the mean loss of this worker's shard of a batch, both given as row indices."""
         group = None if tensors.group is None else tensors.group[shard].to(self.device)
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
             raw = network.raw_of(tensors.inputs.index_select(0, shard).to(self.device))
-        return _loss_of(self.job.answer)(raw.float(), tensors.label[shard].to(self.device), group)
+        return _loss_function(self.job.answer)(
+            raw.float(), tensors.label[shard].to(self.device), group
+        )
 
     def _label(self, network: Network, label: Floats) -> torch.Tensor:
         """Returns the training targets. Numeric labels are scaled, setting ``network.target``."""
@@ -136,10 +138,10 @@ class Epochs:
         target = target if label.ndim > 1 else target.view(2, -1)[:, 0]
         return (unscaled - target[0]) / target[1]
 
-    def _measured(self, network: Network, examples: Examples, epoch: int) -> float:
+    def _validate(self, network: Network, examples: Examples, epoch: int) -> float:
         """Computes the validation metric on rank 0 and broadcasts it to all workers."""
-        value = self._metric(network, examples) if _worker()[0] == 0 else 0.0
-        if _worker()[1] > 1:
+        value = self._metric(network, examples) if _rank_and_size()[0] == 0 else 0.0
+        if _rank_and_size()[1] > 1:
             shared = torch.tensor([value], dtype=torch.float64, device=self.device)
             distributed.broadcast(shared, 0)
             value = shared.item()
@@ -155,7 +157,7 @@ class Epochs:
 
     def _parts(self, examples: Examples) -> Iterator[torch.Tensor]:
         """Yields the inputs on the device, in chunks if they are on disk."""
-        for part in examples.inputs.split(rows_at_once(examples.rows.matrix)):
+        for part in examples.inputs.split(chunk_rows(examples.rows.matrix)):
             yield part.to(self.device)
 
     def _metric(self, network: Network, examples: Examples) -> float:
@@ -168,7 +170,7 @@ class Epochs:
         return np.nan if value is None else float(value)
 
 
-class Choices(Epochs):
+class TwoTowerLoop(TrainingLoop):
     """Trains a two-tower network with in-batch negatives. Labels identify the chosen items.
 
     Popular items appear as negatives most often, so each item's log frequency is subtracted from
@@ -184,7 +186,7 @@ class Choices(Epochs):
         return torch.from_numpy(np.column_stack([item, np.log(count[item] / len(label))]))
 
     def _loss(
-        self, network: Network, tensors: _Lesson, batch: torch.Tensor, shard: torch.Tensor
+        self, network: Network, tensors: _TrainingTensors, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
             query, item = network.vectors(tensors.inputs[batch].to(self.device))
@@ -205,14 +207,14 @@ class Choices(Epochs):
         if not np.isfinite(query).all() or not np.isfinite(item).all():
             return np.inf
         label = examples.rows.label
-        outcomes = Outcomes(label, places_among(query, item, label))
+        outcomes = Outcomes(label, in_batch_item_ranks(query, item, label))
         return float(
             MEASURES[self.job.answer.kind][self.job.metric](outcomes, self.job.answer) or 0.0
         )
 
 
 @dataclass(slots=True, eq=False)
-class _Run:
+class _TrainingState:
     """Training state: the best epoch's tensors and every epoch's metric."""
 
     metric: str
@@ -225,7 +227,9 @@ class _Run:
         """Records an epoch's metric, and copies its tensors if it is the best so far."""
         self.curve.append(value)
         if best_round(self.curve, self.metric) == len(self.curve) - 1:
-            self.best = {name: tensor.clone() for name, tensor in _learnt(self.network).items()}
+            self.best = {
+                name: tensor.clone() for name, tensor in _trainable_state(self.network).items()
+            }
 
     def is_over(self, job: TrainingJob) -> bool:
         """Whether all epochs are done or early stopping applies."""
@@ -234,7 +238,7 @@ class _Run:
     def checkpoint(self) -> Checkpoint:
         """Returns a checkpoint with all the state needed to resume."""
         tensors = {_BEST + name: tensor for name, tensor in self.best.items()}
-        tensors |= {_NOW + name: tensor for name, tensor in _learnt(self.network).items()}
+        tensors |= {_NOW + name: tensor for name, tensor in _trainable_state(self.network).items()}
         for index, parts in self.optimizer.state_dict()["state"].items():
             tensors |= {f"{_OPTIMIZER}{index}.{name}": tensor for name, tensor in parts.items()}
         return Checkpoint(save(tensors), len(self.curve), {self.metric: tuple(self.curve)})
@@ -265,7 +269,7 @@ def scores_of(network: Network, inputs: torch.Tensor) -> Floats:
         return np.asarray(network(inputs).cpu().numpy(), dtype=np.float64)
 
 
-def _learnt(network: Network) -> Tensors:
+def _trainable_state(network: Network) -> Tensors:
     """Returns the network's state dict without frozen parameters."""
     frozen = {name for name, param in network.named_parameters() if not param.requires_grad}
     return {name: t for name, t in network.state_dict().items() if name not in frozen}
@@ -282,16 +286,16 @@ def _batches(rows: int, group: torch.Tensor | None, size: int) -> Sequence[torch
     return list(order.split(sizes.tolist()))
 
 
-def _worker() -> tuple[int, int]:
+def _rank_and_size() -> tuple[int, int]:
     """Returns this worker's rank and the world size."""
     if not distributed.is_initialized():
         return 0, 1
     return distributed.get_rank(), distributed.get_world_size()
 
 
-def _share(batch: torch.Tensor, group: torch.Tensor | None) -> torch.Tensor:
+def _worker_shard(batch: torch.Tensor, group: torch.Tensor | None) -> torch.Tensor:
     """Returns this worker's shard of a batch, without splitting ranking groups."""
-    rank, workers = _worker()
+    rank, workers = _rank_and_size()
     return batch[rank::workers] if group is None else batch[group[batch] % workers == rank]
 
 
@@ -302,9 +306,9 @@ def _weight(shard: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None
     return len(group[shard].unique()) / len(group[batch].unique())
 
 
-def _add_up(network: Network) -> None:
+def _sum_gradients(network: Network) -> None:
     """Adds up the gradients of all workers."""
-    if _worker()[1] == 1:
+    if _rank_and_size()[1] == 1:
         return
     for parameter in network.parameters():
         if parameter.requires_grad:
@@ -314,7 +318,7 @@ def _add_up(network: Network) -> None:
             distributed.all_reduce(parameter.grad)
 
 
-def _loss_of(answer: Answer) -> Loss:
+def _loss_function(answer: Answer) -> Loss:
     """Returns the loss function for an output kind. Numeric labels must be standardized."""
     if answer.kind == "probability":
         return lambda raw, label, _: functional.binary_cross_entropy_with_logits(raw, label)

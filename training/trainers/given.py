@@ -30,11 +30,17 @@ from tondo.training.package.columns import (
     input_names,
     matrix_of_columns,
 )
-from tondo.training.package.file_columns import has_names, listed, tensor_columns
+from tondo.training.package.file_columns import has_names, join_names, tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers, as_type
 from tondo.training.package.input_remarks import position_remark, unknown_categories_remark
-from tondo.training.package.intake import KINDS, Expected, GivenModel, named, take_in
-from tondo.training.package.mlflow import Logged
+from tondo.training.package.intake import (
+    KINDS,
+    ExternalModel,
+    ImportSpec,
+    ingest_model_file,
+    read_input_names,
+)
+from tondo.training.package.mlflow import MlflowSettings
 from tondo.training.package.output_matching import (
     OutputOptions,
     check_positive_output,
@@ -48,7 +54,7 @@ from tondo.training.package.structure import read_booster
 from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
-_ROUNDING_SHARE = 0.001
+_MAX_ROUNDING_FRACTION = 0.001
 """The tolerated fraction of rows that float32 rounding moves across a split by chance."""
 _COMPARED_ROWS = 200
 _MISSING_TEXTS = ("nan", "None", "<NA>")
@@ -64,12 +70,12 @@ class ImportOptions:
 
     fill: str = ""
     classes: ClassOptions = field(default_factory=ClassOptions)
-    logged: Logged = field(default_factory=Logged)
+    logged: MlflowSettings = field(default_factory=MlflowSettings)
     outputs: OutputOptions = field(default_factory=OutputOptions)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Reading:
+class _ModelFileInfo:
     """The input columns, metadata and remarks extracted from a model file."""
 
     columns: tuple[MatrixColumn, ...]
@@ -91,7 +97,7 @@ def file_model(
     options: ImportOptions,
     *,
     classes: Sequence[Any] = (),
-    load: Callable[[Path, Expected], GivenModel] = take_in,
+    load: Callable[[Path, ImportSpec], ExternalModel] = ingest_model_file,
 ) -> FittedModel:
     """Imports a model file whose inputs are the dataset's columns.
 
@@ -112,13 +118,13 @@ def file_model(
         classes = served_classes(content, outputs, answer, options.outputs)
     match = match_classes(classes, answer, options.classes)
     if kind == "torch":
-        match = _without_reordering(match, answer)
+        match = _reject_reordering(match, answer)
     prepare = compile_table(dataset.plan, columns)
     strategy = options.fill or (MEDIAN if kind == "onnx" else "")
-    expected = Expected(
+    expected = ImportSpec(
         columns=len(input_names(columns)),
         answer=answer,
-        fill=_fill(strategy, prepare(dataset.train.table), info) if strategy else None,
+        fill=_fill_values(strategy, prepare(dataset.train.table), info) if strategy else None,
         fills_as_needed=strategy != options.fill,
         categories=category_sizes(columns),
         classes=match.indexes if match else (),
@@ -165,7 +171,7 @@ def file_model(
 
 def _order_remark(file: Path, dataset: Dataset) -> str:
     """The ``position_remark`` of a file; "" if its inputs were matched by name."""
-    names, tensor, columns = named(file), "", dataset.columns
+    names, tensor, columns = read_input_names(file), "", dataset.columns
     if not names and KINDS[file.suffix.lower()] == "onnx":
         from tondo.training.package.onnx_inputs import only_input
 
@@ -183,7 +189,7 @@ def median_remark(model: str, needed: Collection[str]) -> str:
     return remark if needed else ""
 
 
-def _without_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
+def _reject_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
     if match and match.indexes != (tuple(range(len(answer.names))) or (1,)):
         raise BadInput(
             "the classes of a PyTorch file cannot be reordered",
@@ -193,19 +199,19 @@ def _without_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch 
 
 
 @contextmanager
-def _opened(model: GivenModel, answer: Answer) -> Iterator[Runtime]:
+def _open_model(model: ExternalModel, answer: Answer) -> Iterator[Runtime]:
     with TemporaryDirectory() as folder:
         Path(folder, FILES[model.framework]).write_bytes(model.content)
         yield open_runtime(model.framework, Path(folder), answer)
 
 
-def _scores(model: GivenModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
-    with _opened(model, answer) as runtime:
+def _scores(model: ExternalModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+    with _open_model(model, answer) as runtime:
         return runtime.predict(matrix)  # type: ignore[arg-type]
 
 
-def _check_independence(model: GivenModel, answer: Answer, rows: Matrix) -> None:
-    with _opened(model, answer) as runtime:
+def _check_independence(model: ExternalModel, answer: Answer, rows: Matrix) -> None:
+    with _open_model(model, answer) as runtime:
         try:
             check_independence(runtime, rows, runtime.predict(rows))
         except BadInput as error:
@@ -216,16 +222,16 @@ def _check_independence(model: GivenModel, answer: Answer, rows: Matrix) -> None
             ) from None
 
 
-def _by_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
+def _column_per_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
     """Returns the column for each model input. A list column spans several inputs."""
     return [column for column in columns for _ in input_names([column])]
 
 
-def _typed(
+def _convert_columns(
     columns: Sequence[MatrixColumn], categories: dict[int, list[Any]], rows: FamilyRows
 ) -> tuple[MatrixColumn, ...]:
     """The columns as numbers, except for the inputs that have categories."""
-    inputs = _by_input(columns)
+    inputs = _column_per_input(columns)
     by_name = {inputs[index].name: values for index, values in categories.items()}
     return tuple(
         as_categories(column, by_name[column.name], rows)
@@ -239,7 +245,8 @@ def _check_count(count: int, columns: Sequence[MatrixColumn]) -> None:
     names = input_names(columns)
     if count != len(names):
         raise BadInput(
-            f"the model reads {count} columns, not the {len(names)} of the family: {listed(names)}",
+            f"the model reads {count} columns, not the {len(names)} of the family: "
+            f"{join_names(names)}",
             "Declare the model's inputs, in order, with columns= in model.py.",
         )
 
@@ -249,44 +256,46 @@ def check_levels(levels: Sequence[float], answer: Answer) -> None:
     family = [float(name) for name in answer.names] if answer.kind == "quantiles" else []
     if levels and family and np.round(sorted(levels), 6).tolist() != sorted(family):
         raise BadInput(
-            f"the model predicts the quantiles {listed(f'{level:g}' for level in levels)}, but "
-            f"the family has {listed(answer.names)}",
+            f"the model predicts the quantiles {join_names(f'{level:g}' for level in levels)}, but "
+            f"the family has {join_names(answer.names)}",
             "Set quantiles= in model.py to match the model.",
         )
 
 
-def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
-    learner, inputs = read_booster(file)["learner"], _by_input(dataset.columns)
+def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
+    learner, inputs = read_booster(file)["learner"], _column_per_input(dataset.columns)
     _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
     levels = xgboost_files.quantile_levels(learner)
     check_levels(levels, dataset.answer)
     categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
     attributes = learner.get("attributes", {})
     best = None if "scikit_learn" in attributes else attributes.get("best_iteration")
-    return _Reading(_typed(dataset.columns, categories, rows), best_round=best, levels=levels)
+    return _ModelFileInfo(
+        _convert_columns(dataset.columns, categories, rows), best_round=best, levels=levels
+    )
 
 
-def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
+def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     text = file.read_text("utf-8")
     for objective in lightgbm_files.field(text, "objective")[:1]:
         lightgbm_files.check_objective(objective, dataset.answer)
     _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
     levels = lightgbm_files.quantile_levels(text)
     check_levels(levels, dataset.answer)
-    categories = lightgbm_files.stored_categories(text, _by_input(dataset.columns), rows)
-    columns = _typed(dataset.columns, categories, rows)
-    inputs, is_moved = _by_input(columns), np.zeros(len(rows.table), bool)
+    categories = lightgbm_files.stored_categories(text, _column_per_input(dataset.columns), rows)
+    columns = _convert_columns(dataset.columns, categories, rows)
+    inputs, is_moved = _column_per_input(columns), np.zeros(len(rows.table), bool)
     matrix, moved = _exact_matrix(columns, rows), []
     for index, thresholds in lightgbm_files.split_thresholds(text).items():
         values = matrix[:, index]
         is_wrong = _crosses(values, thresholds)
         is_whole = rows.dtype(inputs[index]) == "int"
         if is_whole and _crosses(np.floor(thresholds) + 1, thresholds).any():
-            raise _too_precise([inputs[index].name])
+            raise _precision_error([inputs[index].name])
         if is_wrong.any():
             is_moved |= is_wrong
             moved.append(inputs[index].name)
-    return _Reading(columns, remarks=[_rounding_remark(is_moved, moved)], levels=levels)
+    return _ModelFileInfo(columns, remarks=[_rounding_remark(is_moved, moved)], levels=levels)
 
 
 def _crosses(values: Floats, thresholds: Floats) -> Any:
@@ -303,26 +312,27 @@ def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
 def _rounding_remark(differs: Any, names: Sequence[str]) -> str:
     """Reports how many rows float32 rounding affects. Raises BadInput if there are too many."""
     count = int(differs.sum())
-    if count > max(1, _ROUNDING_SHARE * len(differs)):
-        raise _too_precise(names)
+    if count > max(1, _MAX_ROUNDING_FRACTION * len(differs)):
+        raise _precision_error(names)
     remark = (
         f"rounding its inputs to float32 can change the scores of {count} of {len(differs):,} rows"
     )
     return remark if count else ""
 
 
-def _too_precise(names: Sequence[str]) -> BadInput:
+def _precision_error(names: Sequence[str]) -> BadInput:
     return BadInput(
-        f"the model needs more digits of {listed(names)} than float32 has, in which model files "
+        f"the model needs more digits of {join_names(names)} than float32 has, in which "
+        "model files "
         "are served",
         "Save the fitted model with joblib and import that file, which is served with float64.",
     )
 
 
-def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
+def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     from tondo.training.package.onnx_inputs import UNSEEN, fills_empty_texts, input_columns
 
-    content, family = file.read_bytes(), _by_input(dataset.columns)
+    content, family = file.read_bytes(), _column_per_input(dataset.columns)
     inputs = input_columns(content, len(family))
     _check_count(len(inputs), dataset.columns)
     integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_whole]
@@ -355,15 +365,17 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     for dtype, digits in (("float16", "three"), ("float64", "seven")):
         if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
             remarks.append(
-                f"its {dtype} inputs are rounded to about {digits} digits: {listed(names)}"
+                f"its {dtype} inputs are rounded to about {digits} digits: {join_names(names)}"
             )
     if names := [spec.name for spec in inputs if spec.read_as == "float64"]:
-        remarks.append(f"integers beyond 2**24 are rounded to about seven digits: {listed(names)}")
-    return _Reading(tuple(columns.values()), remarks, missing, integer_inputs)
+        remarks.append(
+            f"integers beyond 2**24 are rounded to about seven digits: {join_names(names)}"
+        )
+    return _ModelFileInfo(tuple(columns.values()), remarks, missing, integer_inputs)
 
 
 def _check_onnx_precision(
-    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], expected: Expected
+    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], expected: ImportSpec
 ) -> str:
     """Compares an ONNX model's scores on exact and float32 inputs, and returns a remark."""
     from tondo.training.package.onnx_inputs import input_columns, with_one_input
@@ -381,19 +393,20 @@ def _check_onnx_precision(
     if not names:
         return ""
     joined = with_one_input(content, expected.columns, expected.missing_texts, is_exact=True)
-    model = GivenModel("onnx", with_scores_last(joined, dataset.answer, expected.outputs))
+    model = ExternalModel("onnx", with_scores_last(joined, dataset.answer, expected.outputs))
     baseline, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
     differs = np.abs(baseline - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(baseline))
     return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
 
 
-def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
+def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     texts = [column.name for column in dataset.columns if column.categories is not None]
     remark = (
-        f"the file does not name the categories of {listed(texts)}, so they are numbered by their "
+        f"the file does not name the categories of {join_names(texts)}, so they are "
+        "numbered by their "
         "frequency in the family's training rows; it must have been trained on the same rows"
     )
-    return _Reading(dataset.columns, [remark] if texts else [])
+    return _ModelFileInfo(dataset.columns, [remark] if texts else [])
 
 
 _READERS = {
@@ -417,7 +430,7 @@ def _check_fill(value: float, column: MatrixColumn) -> None:
         ) from None
 
 
-def _fill(fill: str, rows: Matrix, info: _Reading) -> tuple[float, ...]:
+def _fill_values(fill: str, rows: Matrix, info: _ModelFileInfo) -> tuple[float, ...]:
     """Returns each input's fill value. The median of an all-missing column is 0."""
     if fill == MEDIAN:
         observed = (column[~np.isnan(column)] for column in rows.T)

@@ -9,11 +9,11 @@ from tondo.features.errors import BadInput
 from tondo.training.dataset import Dataset
 from tondo.training.package.mlflow import ARCHIVE
 from tondo.training.package.output_matching import OutputOptions, are_numbered, outputs_remark
-from tondo.training.trainers.estimators.pickled import is_pickle, model_in
+from tondo.training.trainers.estimators.pickled import import_pickle, is_pickle
 from tondo.training.trainers.estimators.saved import lacks_signature
 from tondo.training.trainers.given import ImportOptions, file_model
 from tondo.training.trainers.named_outputs import (
-    signed_order,
+    signature_order,
     with_named_columns,
     with_targets_in_order,
 )
@@ -23,11 +23,11 @@ from tondo.training.trainers.port import FittedModel
 def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> FittedModel:
     """Imports a model file. Raises BadInput or DamagedData if it does not match the family."""
     if file.suffix == ARCHIVE:
-        fitted = model_in(file, dataset, options)
+        fitted = import_pickle(file, dataset, options)
         return with_named_columns(
             fitted, dataset, options.outputs, options.classes, lacks_signature=lacks_signature(file)
         )
-    load, answer = model_in if is_pickle(file) else file_model, dataset.answer
+    load, answer = import_pickle if is_pickle(file) else file_model, dataset.answer
     names = () if are_numbered(options.logged.outputs) else options.logged.outputs
     is_onnx, has_classes = file.suffix.lower() == ".onnx", answer.kind in ("probability", "classes")
     if is_onnx and _has_several_outputs(file):
@@ -36,7 +36,7 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
         hint = " Choose classes with --positive-class or --classes." if has_classes else ""
         message = f"{file.name} has no outputs to choose from"
         raise BadInput(message, f"Remove --model-output.{hint}")
-    if not (indexes := signed_order(names, answer, options.outputs)):
+    if not (indexes := signature_order(names, answer, options.outputs)):
         return load(file, dataset, replace(options, logged=replace(options.logged, outputs=())))
     classes = replace(options.classes, signed=indexes if len(names) > 1 else ())
     fitted = load(file, dataset, replace(options, classes=classes, outputs=OutputOptions()))

@@ -15,12 +15,12 @@ import lightgbm
 import numpy as np
 import orjson
 
-from tondo.training.dataset import ReadParts, Rows, read_parts
+from tondo.training.dataset import ReadParts, TrainingRows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.kinds import KINDS
-from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package.reasons import reason
-from tondo.training.trainers.loading import by_group, forgetful, is_on_disk, loaded
+from tondo.training.trainers.loading import collect_rows, is_on_disk, mask_categories, sort_by_group
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
@@ -49,7 +49,7 @@ _UNSAMPLED = frozenset(
     }
 )
 """Parameters that never cause random sampling. Any other parameter might."""
-_NOT_TRIED = frozenset(
+_DATA_DEPENDENT = frozenset(
     {
         *("objective", "monotone_constraints", "mc", "monotone_constraint"),
         *("feature_contri", "feature_contrib", "fc", "fp", "feature_penalty"),
@@ -70,9 +70,11 @@ class LightGBMTrainer(ResumableTrainer):
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
         parameters = _parameters(job, 0)
-        train_rows = loaded(job, forgetful(read(job.train, shard, shards), job.categories))
+        train_rows = collect_rows(
+            job, mask_categories(read(job.train, shard, shards), job.categories)
+        )
         train = _dataset(job, train_rows, parameters)
-        validate = _dataset(job, loaded(job, read(job.validate, 0, 1)), parameters, train)
+        validate = _dataset(job, collect_rows(job, read(job.validate, 0, 1)), parameters, train)
         return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
 
     def train(
@@ -83,17 +85,17 @@ class LightGBMTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: IsUrgent = never,
     ) -> Checkpoint:
-        current = Checkpoint() if _is_indivisible(job) else start
+        current = Checkpoint() if _must_restart(job) else start
         with _warnings_as_errors(job.name):
             while not is_over(current, job):
-                current = _trained(rows, job, _Steps(job, current, save, is_urgent))
+                current = _train_block(rows, job, _RoundCallback(job, current, save, is_urgent))
         return current
 
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
         curve = last.curve[job.metric]
-        truncate = job.early_stopping and not _is_indivisible(job)
+        truncate = job.early_stopping and not _must_restart(job)
         best = best_round(curve, job.metric) if truncate else len(curve) - 1
         booster = lightgbm.Booster(model_str=last.model.decode())
         return FittedModel(
@@ -107,24 +109,24 @@ class LightGBMTrainer(ResumableTrainer):
         )
 
 
-def _trained(rows: LoadedRows, job: TrainingJob, steps: _Steps) -> Checkpoint:
+def _train_block(rows: LoadedRows, job: TrainingJob, steps: _RoundCallback) -> Checkpoint:
     """Trains a block of rounds (all remaining ones without sampling); returns the checkpoint."""
     start = steps.last
     left, block = job.rounds - start.rounds, job.report_every - start.rounds % job.report_every
     lightgbm.train(
         _parameters(job, start.rounds),
         rows.train,
-        num_boost_round=min(left, block) if _samples(job) else left,
+        num_boost_round=min(left, block) if _uses_sampling(job) else left,
         valid_sets=[rows.validate],
         valid_names=["validate"],
-        feval=_measured(job),
+        feval=_metric_function(job),
         init_model=lightgbm.Booster(model_str=start.model.decode()) if start.model else None,
         callbacks=[steps],
     )
     return steps.last
 
 
-class _Steps:
+class _RoundCallback:
     """A LightGBM callback that records metrics, saves checkpoints and stops training."""
 
     def __init__(
@@ -142,7 +144,7 @@ class _Steps:
         self._curve.append(state.evaluation_result_list[0][2])
         rounds, curve = len(self._curve), {self._job.metric: tuple(self._curve)}
         is_last = is_over(Checkpoint(b"", rounds, curve), self._job)
-        is_urgent = self._is_urgent(rounds) and not _samples(self._job)
+        is_urgent = self._is_urgent(rounds) and not _uses_sampling(self._job)
         if is_last or rounds % self._job.report_every == 0 or is_urgent:
             model = state.model.model_to_string(num_iteration=-1)
             self.last = Checkpoint(model.encode(), rounds, curve)
@@ -151,16 +153,16 @@ class _Steps:
             raise lightgbm.callback.EarlyStopException(rounds - 1, state.evaluation_result_list)
 
 
-def _samples(job: TrainingJob) -> bool:
+def _uses_sampling(job: TrainingJob) -> bool:
     """Whether to train in blocks, because LightGBM cannot save its random state.
 
     Distributed runs never use blocks, because their workers can connect only once.
     """
     is_alone = "machines" not in job.parameters
-    return is_alone and not _is_indivisible(job) and not job.parameters.keys() <= _UNSAMPLED
+    return is_alone and not _must_restart(job) and not job.parameters.keys() <= _UNSAMPLED
 
 
-def _is_indivisible(job: TrainingJob) -> bool:
+def _must_restart(job: TrainingJob) -> bool:
     """Whether the trees depend on each other, so that an interrupted run must start over."""
     return any(job.parameters.get(name) in _OTHER_BOOSTING for name in _BOOSTING)
 
@@ -185,7 +187,7 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
         )
     fixed: dict[str, Any] = {
         "num_threads": job.threads,
-        "seed": job.seed + first_round if _samples(job) else job.seed,
+        "seed": job.seed + first_round if _uses_sampling(job) else job.seed,
         "deterministic": True,
         "force_row_wise": True,  # otherwise a timing test would affect the result
         "metric": "None",
@@ -202,9 +204,9 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
 
 
 def _dataset(
-    job: TrainingJob, rows: Rows, parameters: Mapping[str, Any], reference: Any = None
+    job: TrainingJob, rows: TrainingRows, parameters: Mapping[str, Any], reference: Any = None
 ) -> lightgbm.Dataset:
-    rows = by_group(rows)
+    rows = sort_by_group(rows)
     return lightgbm.Dataset(
         rows.matrix,
         label=rows.label,
@@ -213,11 +215,13 @@ def _dataset(
         reference=reference,
         categorical_feature=[index for index, size in enumerate(job.categories) if size],
         params=dict(parameters),
-        free_raw_data=not _samples(job),  # each block predicts the raw rows again
+        free_raw_data=not _uses_sampling(job),  # each block predicts the raw rows again
     )
 
 
-def _measured(job: TrainingJob) -> Callable[[Any, lightgbm.Dataset], tuple[str, float, bool]]:
+def _metric_function(
+    job: TrainingJob,
+) -> Callable[[Any, lightgbm.Dataset], tuple[str, float, bool]]:
     """Returns a LightGBM metric function that matches the evaluation step's metric."""
     formula = MEASURES[job.answer.kind][job.metric]
 
@@ -232,7 +236,7 @@ def _measured(job: TrainingJob) -> Callable[[Any, lightgbm.Dataset], tuple[str, 
                 f"{job.name}: {job.metric} cannot be measured on the validation rows",
                 "Check that the validation rows include every class and no infinite values.",
             )
-        return job.metric, value, job.metric in RISING
+        return job.metric, value, job.metric in HIGHER_IS_BETTER
 
     return measure
 
@@ -242,7 +246,9 @@ def try_parameters(text: str) -> bytes:
 
     Call it in a child process.
     """
-    params = {name: value for name, value in orjson.loads(text).items() if name not in _NOT_TRIED}
+    params = {
+        name: value for name, value in orjson.loads(text).items() if name not in _DATA_DEPENDENT
+    }
     matrix = np.arange(400.0).reshape(200, 2)
     rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=params)
     with _warnings_as_errors():
@@ -256,7 +262,7 @@ def try_parameters(text: str) -> bytes:
 @contextmanager
 def _warnings_as_errors(name: str = "") -> Iterator[None]:
     """Raises TrainingError if LightGBM fails, or warns that it ignores a parameter."""
-    logger, prefix = _Caught(), f"{name}: " if name else ""
+    logger, prefix = _WarningCollector(), f"{name}: " if name else ""
     lightgbm.register_logger(logger)
     try:
         yield
@@ -269,7 +275,7 @@ def _warnings_as_errors(name: str = "") -> Iterator[None]:
         )
 
 
-class _Caught:
+class _WarningCollector:
     """A logger that collects the names of unknown parameters.
 
     LightGBM logs its native warnings at the info level.

@@ -14,31 +14,31 @@ from pathlib import Path
 
 import numpy as np
 
-from tondo.training.dataset import PART_VALUES, Rows, joined
+from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows
 from tondo.training.errors import TrainingError
 from tondo.training.package.arrays import Matrix
-from tondo.training.package.columns import FORGOTTEN
+from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.trainers.port import TrainingJob
 
-_SHARE = 8
+_MEMORY_DIVISOR = 8
 """A matrix spills to disk if it needs more than 1/n of the memory.
 
 Libraries copy matrices in memory, and there is one each for training and validation.
 """
-_CONTAINER = Path("/sys/fs/cgroup/memory.max")
+_CGROUP_LIMIT = Path("/sys/fs/cgroup/memory.max")
 
 
-def loaded(job: TrainingJob, parts: Iterable[Rows]) -> Rows:
+def collect_rows(job: TrainingJob, parts: Iterable[TrainingRows]) -> TrainingRows:
     """Concatenates parts, spilling to disk if they exceed the job's memory budget."""
-    max_bytes, size = (job.memory or _memory_here()) // _SHARE, 0
-    buffered: list[Rows] = []
+    max_bytes, size = (job.memory or _memory_limit()) // _MEMORY_DIVISOR, 0
+    buffered: list[TrainingRows] = []
     rest = iter(parts)
     for part in rest:
         buffered.append(part)
         size += part.matrix.nbytes
         if size > max_bytes:
-            return _on_disk(chain(buffered, rest))
-    return joined(buffered)
+            return _spill_to_disk(chain(buffered, rest))
+    return concat_rows(buffered)
 
 
 def is_on_disk(matrix: Matrix) -> bool:
@@ -46,21 +46,23 @@ def is_on_disk(matrix: Matrix) -> bool:
     return isinstance(matrix, np.memmap)
 
 
-def rows_at_once(matrix: Matrix) -> int:
+def chunk_rows(matrix: Matrix) -> int:
     """Returns the number of rows to process at a time: all of them, unless they are on disk."""
     return max(1, PART_VALUES // matrix.shape[1] if is_on_disk(matrix) else len(matrix))
 
 
-def by_group(rows: Rows) -> Rows:
+def sort_by_group(rows: TrainingRows) -> TrainingRows:
     """Sorts rows so that each ranking group is contiguous."""
     if rows.group is None:
         return rows
-    order, step = np.argsort(rows.group, kind="stable"), rows_at_once(rows.matrix)
+    order, step = np.argsort(rows.group, kind="stable"), chunk_rows(rows.matrix)
     parts = (rows.take(order[start : start + step]) for start in range(0, len(order), step))
-    return _on_disk(parts) if is_on_disk(rows.matrix) else joined(parts)
+    return _spill_to_disk(parts) if is_on_disk(rows.matrix) else concat_rows(parts)
 
 
-def forgetful(parts: Iterable[Rows], categories: Sequence[int]) -> Iterator[Rows]:
+def mask_categories(
+    parts: Iterable[TrainingRows], categories: Sequence[int]
+) -> Iterator[TrainingRows]:
     """Yields the parts with a reproducible random sample of category values set to missing.
 
     Trees send missing values to one side of each split. Without missing values in training, that
@@ -72,13 +74,13 @@ def forgetful(parts: Iterable[Rows], categories: Sequence[int]) -> Iterator[Rows
     for rows in parts:
         if columns.size:
             matrix = rows.matrix.copy()
-            is_hidden = random.random((len(matrix), columns.size)) < FORGOTTEN
+            is_hidden = random.random((len(matrix), columns.size)) < CATEGORY_DROPOUT
             matrix[:, columns] = np.where(is_hidden, np.nan, matrix[:, columns])
             rows = replace(rows, matrix=matrix)
         yield rows
 
 
-def _on_disk(parts: Iterable[Rows]) -> Rows:
+def _spill_to_disk(parts: Iterable[TrainingRows]) -> TrainingRows:
     metadata = []
     try:
         with tempfile.TemporaryFile() as file:
@@ -86,7 +88,7 @@ def _on_disk(parts: Iterable[Rows]) -> Rows:
                 file.write(np.ascontiguousarray(part.matrix).data)
                 metadata.append(replace(part, matrix=part.matrix[:0].copy()))
             file.flush()
-            rows = joined(metadata)
+            rows = concat_rows(metadata)
             shape = len(rows.label), rows.matrix.shape[1]
             return replace(rows, matrix=np.memmap(file, np.float32, "r+", shape=shape))
     except OSError as error:
@@ -96,8 +98,8 @@ def _on_disk(parts: Iterable[Rows]) -> Rows:
         ) from error
 
 
-def _memory_here() -> int:
+def _memory_limit() -> int:
     """The memory of this machine, or of its container."""
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    limit = _CONTAINER.read_text().strip() if _CONTAINER.exists() else ""
+    limit = _CGROUP_LIMIT.read_text().strip() if _CGROUP_LIMIT.exists() else ""
     return min(total, int(limit)) if limit.isdecimal() else total

@@ -16,7 +16,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
 from tondo.training.package.class_matching import ClassOptions, match_classes
 from tondo.training.package.failures import missing_signature
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.output_matching import (
     OutputOptions,
     are_numbered,
@@ -24,11 +24,11 @@ from tondo.training.package.output_matching import (
     levels_remark,
     match_outputs,
     outputs_remark,
-    position_of_parts_remark,
     unmatched_outputs,
+    unnamed_outputs_remark,
 )
-from tondo.training.package.own_code.archive import read_about, with_about
-from tondo.training.package.own_code.main import UNUSABLE, column_named, default_columns
+from tondo.training.package.own_code.archive import read_metadata, with_metadata
+from tondo.training.package.own_code.main import BAD_RESULT_PREFIX, default_columns, find_column
 from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.package.own_code.values import compile_value_table
 from tondo.training.package.runtimes import FILES, open_runtime
@@ -37,12 +37,12 @@ from tondo.training.trainers.port import FittedModel
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_ROWS = 200
+_SAMPLE_ROWS = 200
 _IS_REBUILD = ContextVar("is_rebuild", default=False)
 
 
 @contextmanager
-def rebuilding() -> Iterator[None]:
+def rebuild_mode() -> Iterator[None]:
     """Ignores output name mismatches, so that every registered version can be rebuilt."""
     token = _IS_REBUILD.set(True)
     try:
@@ -72,7 +72,7 @@ def with_named_columns(
     if not names:
         return fitted
     try:
-        indexes = _columns(names, answer, options, import_options)
+        indexes = _output_indexes(names, answer, options, import_options)
         is_chosen = options.chosen or (import_options and import_options.positive)
         if answer.kind == "probability" and len(names) == 1 and scores is not None:
             hint = "Return the probability of the class for which the label is true."
@@ -87,7 +87,7 @@ def with_named_columns(
         served = [names[index] for index in indexes] if is_named else []
         remarks = [fitted.remark, outputs_remark(served, answer), levels_remark(served, answer)]
         if answer.kind == "classes" and not indexes:
-            remarks.append(position_of_parts_remark(names, answer))
+            remarks.append(unnamed_outputs_remark(names, answer))
         fitted = replace(fitted, remark="; ".join(filter(None, remarks)))
     elif scores is not None:
         # The choice changes the digest, so it is only recorded if it changes predictions.
@@ -96,7 +96,7 @@ def with_named_columns(
         indexes = () if order(default) == order(indexes) else indexes
     if not indexes or len(names) == 1:
         return fitted
-    return replace(fitted, model=with_about(fitted.model, outputs=[names[i] for i in indexes]))
+    return replace(fitted, model=with_metadata(fitted.model, outputs=[names[i] for i in indexes]))
 
 
 def _sample_result(
@@ -106,7 +106,7 @@ def _sample_result(
     from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
     validate, scores = dataset.validate, None
-    rows = list(range(0, len(validate.label), max(1, len(validate.label) // _ROWS)))
+    rows = list(range(0, len(validate.label), max(1, len(validate.label) // _SAMPLE_ROWS)))
     prepare = compile_value_table(dataset.plan, fitted.columns or dataset.inputs)
     # Treat quantiles as plain values, so that the runtime is not wrapped to sort them.
     answer = dataset.answer
@@ -114,20 +114,20 @@ def _sample_result(
     with TemporaryDirectory() as folder:
         file = Path(folder, FILES["python"])
         file.write_bytes(fitted.model)
-        if read_about(file)["class"] == "estimator:Estimator":  # it returns arrays
+        if read_metadata(file)["class"] == "estimator:Estimator":  # it returns arrays
             return (), None, validate.label[rows]
         with closing(with_retries(lambda: open_runtime("python", file.parent, answer))) as runtime:
             assert isinstance(runtime, OwnCodeRuntime)
             try:
                 scores = runtime.predict(prepare(validate.table.take(rows)))
             except CodeFailed as error:  # if other columns do not help, packaging reports it
-                has_answered = UNUSABLE in str(error) or "answers with texts" in str(error)
+                has_answered = BAD_RESULT_PREFIX in str(error) or "answers with texts" in str(error)
                 if lacks_signature and not has_answered:
                     raise missing_signature((c.name for c in fitted.columns), error) from None
             return runtime.result_names(), scores, validate.label[rows]
 
 
-def _columns(
+def _output_indexes(
     names: Sequence[str],
     answer: Answer,
     options: OutputOptions,
@@ -147,7 +147,7 @@ def _columns(
     if indexes := match_outputs(names, answer, options):
         return indexes
     if len(names) == len(answer.names):
-        matches = [column_named(part, names) for part in answer.names]
+        matches = [find_column(part, names) for part in answer.names]
         in_place = sum(match == index for index, match in enumerate(matches))
         if answer.kind == "quantiles" or in_place == len(names) - 1:
             return range(len(names))
@@ -155,17 +155,21 @@ def _columns(
         raise unmatched_outputs(names, answer)
     if answer.is_single:
         raise BadInput(
-            f"predict returned the columns {listed(names)}, and the family's label does not say "
+            f"predict returned the columns {join_names(names)}, and the family's label "
+            "does not say "
             "which one to serve",
             "Return only the column that the family predicts.",
         )
     raise BadInput(
-        f"predict returned the columns {listed(names)}, but the answer has {listed(answer.names)}",
+        f"predict returned the columns {join_names(names)}, but the answer has "
+        f"{join_names(answer.names)}",
         "Rename the columns to match, or return an array in this order.",
     )
 
 
-def signed_order(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
+def signature_order(
+    names: Sequence[str], answer: Answer, options: OutputOptions
+) -> tuple[int, ...]:
     """Returns the indexes of the family's outputs in MLflow's output signature.
 
     The result is empty if the signature does not name them. Raises BadInput if the match is
@@ -188,7 +192,7 @@ def with_targets_in_order(fitted: FittedModel, indexes: Sequence[int]) -> Fitted
 
         model = with_classes(fitted.model, indexes, len(indexes))
     elif fitted.framework == "python":
-        model = with_about(fitted.model, outputs=[str(index) for index in indexes])
+        model = with_metadata(fitted.model, outputs=[str(index) for index in indexes])
     else:
         raise BadInput(
             f"the model's signature orders its targets differently from the family, and those of "

@@ -14,23 +14,23 @@ import torch
 from safetensors.torch import save
 
 from tondo.features.errors import BadInput
-from tondo.training.dataset import ReadParts, Rows, read_parts, read_rows
+from tondo.training.dataset import ReadParts, TrainingRows, read_parts, read_rows
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.runtimes import FILES
-from tondo.training.package.runtimes.int8 import LARGE, with_int8
+from tondo.training.package.runtimes.int8 import MIN_INT8_WEIGHTS, with_int8
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.torch import load_module
 from tondo.training.package.structure.tensors import Architecture, read_architecture
 from tondo.training.trainers.epochs import (
-    Choices,
     Diverged,
-    Epochs,
     Examples,
+    TrainingLoop,
+    TwoTowerLoop,
     scores_of,
     tensors_of,
 )
-from tondo.training.trainers.loading import is_on_disk, loaded
+from tondo.training.trainers.loading import collect_rows, is_on_disk
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
@@ -64,14 +64,14 @@ class NetworkTrainer(ResumableTrainer):
         """Builds the untrained network. Only trainable weights may be randomly initialized."""
 
     @abstractmethod
-    def examples(self, network: Network, rows: Rows) -> Examples:
+    def examples(self, network: Network, rows: TrainingRows) -> Examples:
         """Converts rows to the network's training inputs."""
 
-    def prepared(self, network: Network, job: TrainingJob, rows: Rows) -> Network:
+    def prepared(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
         """Initializes the network's data-dependent state, such as input scaling."""
         return network
 
-    def extremes(self, network: Network, job: TrainingJob, rows: Rows) -> str:
+    def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint about outliers that may have made the network diverge, or ""."""
         return ""
 
@@ -79,7 +79,9 @@ class NetworkTrainer(ResumableTrainer):
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
         """Loads all rows on every worker, because a shuffled batch can include any row."""
-        train, validate = (loaded(job, read(file, 0, 1)) for file in (job.train, job.validate))
+        train, validate = (
+            collect_rows(job, read(file, 0, 1)) for file in (job.train, job.validate)
+        )
         return LoadedRows(train, validate, is_on_disk(train.matrix))
 
     def train(
@@ -100,7 +102,7 @@ class NetworkTrainer(ResumableTrainer):
                 weight_decay=settings["weight_decay"],
                 fused=True,
             )
-            loop_class = Choices if job.answer.kind == "retrieval" else Epochs
+            loop_class = TwoTowerLoop if job.answer.kind == "retrieval" else TrainingLoop
             loop = loop_class(job, settings["batch_size"], self._device)
             examples = self.examples(network, train), self.examples(network, validate)
             try:
@@ -129,13 +131,13 @@ class NetworkTrainer(ResumableTrainer):
             attempts=attempts,
             expected=expected,
         )
-        return quantized(fitted) if self._settings(job)["int8"] else fitted
+        return quantize_network(fitted) if self._settings(job)["int8"] else fitted
 
     def _settings(self, job: TrainingJob) -> Mapping[str, Any]:
         return settings_of(job.name, self.framework, job.parameters)
 
 
-def quantized(fitted: FittedModel) -> FittedModel:
+def quantize_network(fitted: FittedModel) -> FittedModel:
     """Quantizes a network's weights to int8. Raises BadInput if no layer is large enough."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / FILES["torch"]
@@ -143,7 +145,8 @@ def quantized(fitted: FittedModel) -> FittedModel:
         original, module = read_architecture(path), load_module(path)
     if not with_int8(module):
         raise BadInput(
-            f"no layer of the network has {LARGE:,} weights, and int8 slows down smaller layers",
+            f"no layer of the network has {MIN_INT8_WEIGHTS:,} weights, and int8 slows "
+            "down smaller layers",
             "Remove the int8 parameter.",
         )
     inner = {"module": original.module, "arguments": dict(original.arguments)}

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
 from tondo.features.system.project_folders import import_folders
-from tondo.features.values.checks import checked_duration
+from tondo.features.values.checks import validate_duration
 from tondo.training.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
@@ -24,8 +24,8 @@ from tondo.training.trainers.port import FittedModel
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_MOST_CODE = 20_000_000
-_CLASS = """Write a class with predict(self, rows), and load(self, folder) if it has files."""
+_MAX_CODE_BYTES = 20_000_000
+_CLASS_HINT = """Write a class with predict(self, rows), and load(self, folder) if it has files."""
 
 
 def custom_model(
@@ -70,25 +70,25 @@ def custom_model(
     predict = getattr(kind, "predict", None)
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
     if not Path(source).is_file():
-        raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS)
+        raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS_HINT)
     class_dir, project = import_folders(Path(source))
     code = {file.relative_to(project).as_posix(): file for file in _code_in(class_dir, project)}
     model_files, packed = ({}, None) if files is None else pack(Path(files), project)
     spec = {
-        "batch_time": checked_duration("custom_model", "batch_time", batch_time, least=0),
+        "batch_time": validate_duration("custom_model", "batch_time", batch_time, least=0),
         "class": f"{Path(source).stem}:{kind.__qualname__}",
         "memory": memory,
         "paths": list(
             dict.fromkeys(p.relative_to(project).as_posix() for p in (class_dir, project))
         ),
         "requirements": list(requirements),
-        "time_limit": checked_duration("custom_model", "time_limit", time_limit),
+        "time_limit": validate_duration("custom_model", "time_limit", time_limit),
     }
     remark = rounding_remark(rounded_in_rows(dataset.inputs, family_rows(dataset)))
-    return replace(packed_code(spec, dataset, code, model_files), files=packed, remark=remark)
+    return replace(pack_code(spec, dataset, code, model_files), files=packed, remark=remark)
 
 
-def packed_code(
+def pack_code(
     spec: Mapping[str, Any],
     dataset: Dataset,
     code: Mapping[str, Path],
@@ -117,10 +117,10 @@ def _code_in(class_dir: Path, project: Path) -> list[Path]:
     ]
     files = {file for path in paths for file in _python_files(path)}
     size = sum(file.stat().st_size for file in files)
-    if size > _MOST_CODE:
+    if size > _MAX_CODE_BYTES:
         raise BadInput(
             f"{project} has {size / 1e6:,.0f} MB of Python files, but the limit per model is "
-            f"{_MOST_CODE / 1e6:g} MB",
+            f"{_MAX_CODE_BYTES / 1e6:g} MB",
             "Move files that the model does not need to a folder whose name starts with a dot.",
         )
     return sorted(files)

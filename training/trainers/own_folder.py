@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 _PREFIX = "tondo-own-"
-_NEW_SECONDS = 60
+_GRACE_PERIOD_S = 60
 _folder: list[Path] = []
 
 
@@ -33,7 +33,7 @@ def own_folder() -> Path:
 def _remove_unused(folder: Path) -> None:
     """Removes a dead process's folder. Skips new folders, which may not be locked yet."""
     with suppress(OSError):  # still in use, already removed, or owned by another user
-        if folder.stat().st_mtime > time.time() - _NEW_SECONDS:
+        if folder.stat().st_mtime > time.time() - _GRACE_PERIOD_S:
             return
         descriptor = os.open(folder, os.O_RDONLY)
         try:

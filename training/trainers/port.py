@@ -84,7 +84,7 @@ class Trainer(Protocol):
         ...
 
 
-class LateTrainer(Trainer):
+class LazyTrainer(Trainer):
     """Creates the real trainer on demand, so that a cached run skips loading its libraries."""
 
     def __init__(self, factory: Callable[[], Trainer]) -> None:

@@ -15,11 +15,11 @@ import orjson
 
 from tondo.features.errors import DamagedData
 from tondo.training.dataset import ReadParts, read_parts
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import Progress, Report
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
-_RISING = RISING | {"aucpr", "map"}
+_RISING = HIGHER_IS_BETTER | {"aucpr", "map"}
 """Metrics for which higher is better, including XGBoost's built-in ones."""
 IsUrgent = Callable[[int], bool]
 """Given the number of completed rounds, returns whether to save an unscheduled checkpoint."""
@@ -111,12 +111,12 @@ class ResumableTrainer(Trainer, ABC):
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
         started = time.perf_counter()
         rows = self.load_rows(job)
-        last = self.train(rows, job, Checkpoint(), reporting(job, report))
+        last = self.train(rows, job, Checkpoint(), progress_callback(job, report))
         fitted = self.finish(job, last, time.perf_counter() - started)
         return replace(fitted, from_disk=rows.from_disk)
 
 
-def reporting(job: TrainingJob, report: Report) -> Callable[[Checkpoint], None]:
+def progress_callback(job: TrainingJob, report: Report) -> Callable[[Checkpoint], None]:
     """Returns a callback that reports progress at each checkpoint."""
     return lambda saved: report(Progress("train", saved.rounds, job.rounds, saved.numbers()))
 

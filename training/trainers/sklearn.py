@@ -35,27 +35,32 @@ from tondo.training.trainers.estimators.forms import (
     quantile_levels,
     split_thresholds,
 )
-from tondo.training.trainers.estimators.gaps import filled, needed_numbers
-from tondo.training.trainers.estimators.graph import NotConvertible, converted, graph_of, text_steps
+from tondo.training.trainers.estimators.gaps import impute_missing, required_medians
+from tondo.training.trainers.estimators.graph import (
+    NotConvertible,
+    convert_to_onnx,
+    graph_of,
+    text_steps,
+)
 from tondo.training.trainers.estimators.opaque import why_opaque
 from tondo.training.trainers.estimators.probes import ProbedColumn
-from tondo.training.trainers.estimators.readers import Reader, input_names_of, readers_of
-from tondo.training.trainers.estimators.reference import NoAnswer, Reference, check_equal
+from tondo.training.trainers.estimators.readers import InputStep, input_names_of, readers_of
+from tondo.training.trainers.estimators.reference import NoAnswer, ReferenceEstimator, check_equal
 from tondo.training.trainers.given import check_levels, median_remark
-from tondo.training.trainers.own_code import packed_code
+from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
 _MEMORY, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
-_MOST_TEXTS = 10_000
+_MAX_CATEGORIES = 10_000
 _SINGLE_ROWS = 4
 _HINT = "If inputs have missing values, replace them first: make_pipeline(SimpleImputer(), …)."
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Usage:
+class EstimatorUsage:
     """The calling convention of a fitted estimator.
 
     Attributes:
@@ -68,7 +73,7 @@ class Usage:
 
     is_named: bool
     classes: Sequence[int] | None
-    readers: Sequence[Reader]
+    readers: Sequence[InputStep]
     forms: Mapping[str, Form] = field(default_factory=dict)
     dtype: str = "float32"
 
@@ -105,7 +110,9 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
         check_probabilities(estimator)
     classes = (range(len(answer.names)) or [1]) if is_classifier else None
     names = (input_names_of(estimator) or list(rows)) if is_named else input_names(dataset.columns)
-    fitted = model_of(estimator, dataset, Usage(is_named, classes, readers_of(estimator, names)))
+    fitted = convert_estimator(
+        estimator, dataset, EstimatorUsage(is_named, classes, readers_of(estimator, names))
+    )
     remark = "; ".join(filter(None, (fitted.remark, _fitted_levels_remark(estimator, answer))))
     return replace(fitted, seconds=time.perf_counter() - started, remark=remark)
 
@@ -131,8 +138,11 @@ def check_probabilities(estimator: Any) -> None:
         )
 
 
-def model_of(
-    estimator: Any, dataset: Dataset, usage: Usage, native: Callable[[], FittedModel] | None = None
+def convert_estimator(
+    estimator: Any,
+    dataset: Dataset,
+    usage: EstimatorUsage,
+    native: Callable[[], FittedModel] | None = None,
 ) -> FittedModel:
     """Converts a fitted estimator to the fastest format that gives the same predictions.
 
@@ -144,11 +154,11 @@ def model_of(
     if not usage.is_named:
         inputs = tuple(replace(column, length=None) for column in dataset.columns)
         dataset = replace(dataset, inputs=inputs)
-    reference = Reference(estimator, _about(dataset, usage))
-    if medians := needed_numbers(dataset, reference, encoder_categories(usage.readers)):
-        dataset = filled(dataset, medians)
-    expected = _answers(reference, dataset, "validate")
-    columns, why = _probed(dataset, usage, medians), ""
+    reference = ReferenceEstimator(estimator, _input_spec(dataset, usage))
+    if medians := required_medians(dataset, reference, encoder_categories(usage.readers)):
+        dataset = impute_missing(dataset, medians)
+    expected = _predict_split(reference, dataset, "validate")
+    columns, why = _probe_columns(dataset, usage, medians), ""
     as_onnx: Callable[[], FittedModel] = partial(_as_onnx, estimator, dataset, usage, columns)
     for convert in (native, as_onnx) if native else (as_onnx,):
         try:
@@ -168,9 +178,9 @@ def model_of(
             break
     else:
         for part in ("train", "test"):
-            _answers(reference, dataset, part)
+            _predict_split(reference, dataset, part)
         _check_single_rows(reference, dataset, expected)
-        fitted = _with_sklearn(reference, dataset, why)
+        fitted = _pack_pickle(reference, dataset, why)
     remarks = (
         fitted.remark,
         median_remark(type(estimator).__name__, medians),
@@ -184,7 +194,7 @@ def model_of(
     )
 
 
-def _encoder_remark(readers: Sequence[Reader]) -> str:
+def _encoder_remark(readers: Sequence[InputStep]) -> str:
     """Names the columns in which a new category is an error; "" if there are none."""
     strict = [r for r in readers if getattr(r.step, "handle_unknown", "") == "error"]
     names = ", ".join(encoder_categories(strict))
@@ -207,7 +217,7 @@ def _has_names(estimator: Any) -> bool:
     )
 
 
-def _about(dataset: Dataset, usage: Usage) -> dict[str, Any]:
+def _input_spec(dataset: Dataset, usage: EstimatorUsage) -> dict[str, Any]:
     """Serializes the calling convention for the model process."""
     codes_by_name = category_codes(dataset.columns)
     codes = {
@@ -221,7 +231,7 @@ def _about(dataset: Dataset, usage: Usage) -> dict[str, Any]:
     }
 
 
-def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
+def _predict_split(reference: ReferenceEstimator, dataset: Dataset, part: str) -> Floats:
     """Predicts a split. Raises BadInput unless every row gets a valid output for the family."""
     name, answer, rows = type(reference.estimator).__name__, dataset.answer, dataset.frame(part)
     try:
@@ -255,7 +265,7 @@ def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
     return scores
 
 
-def _check_single_rows(reference: Reference, dataset: Dataset, expected: Floats) -> None:
+def _check_single_rows(reference: ReferenceEstimator, dataset: Dataset, expected: Floats) -> None:
     """Raises BadInput if a row's prediction differs between a single request and a batch."""
     rows = dataset.frame("validate")
     with_gaps = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
@@ -272,7 +282,9 @@ def _check_single_rows(reference: Reference, dataset: Dataset, expected: Floats)
         )
 
 
-def _probed(dataset: Dataset, usage: Usage, imputed: Collection[str]) -> dict[str, ProbedColumn]:
+def _probe_columns(
+    dataset: Dataset, usage: EstimatorUsage, imputed: Collection[str]
+) -> dict[str, ProbedColumn]:
     """Returns the special values and thresholds to probe in each column."""
     rows = FamilyRows(dataset.plan, dataset.train.table)
     notable, thresholds = notable_values(usage.readers), split_thresholds(usage.readers)
@@ -286,7 +298,7 @@ def _probed(dataset: Dataset, usage: Usage, imputed: Collection[str]) -> dict[st
 
 
 def _as_onnx(
-    estimator: Any, dataset: Dataset, usage: Usage, probed: Mapping[str, ProbedColumn]
+    estimator: Any, dataset: Dataset, usage: EstimatorUsage, probed: Mapping[str, ProbedColumn]
 ) -> FittedModel:
     from tondo.training.package.onnx_models import with_classes
 
@@ -294,7 +306,7 @@ def _as_onnx(
     if usage.is_named:
         frame = dataset.frame("train")
         texts = {
-            name: _texts(frame[name], probed[name].known)
+            name: _vocabulary(frame[name], probed[name].known)
             for name in frame
             if frame[name].dtype.kind not in "fiub"
         }
@@ -310,22 +322,22 @@ def _as_onnx(
             for name, labels in graph.columns.items()
         )
     else:
-        model = converted(estimator, len(input_names(columns))).SerializeToString()
+        model = convert_to_onnx(estimator, len(input_names(columns))).SerializeToString()
     if usage.classes is not None:
         with suppress(AttributeError):  # without classes_, its scores stay in their order
             model = with_classes(model, usage.classes, len(estimator.classes_))
     return FittedModel(model, 0, {}, 0.0, "onnx", "", columns=columns)
 
 
-def _texts(values: Any, categories: Sequence[Any]) -> list[str]:
+def _vocabulary(values: Any, categories: Sequence[Any]) -> list[str]:
     """Returns the distinct strings in the training rows and the estimator's categories."""
     texts = sorted({text for text in (*values, *categories) if isinstance(text, str)})
-    if len(texts) > _MOST_TEXTS or any(isinstance(value, list) for value in values[:1]):
+    if len(texts) > _MAX_CATEGORIES or any(isinstance(value, list) for value in values[:1]):
         raise NotConvertible(f"{values.name} has too many texts, or lists")
     return texts
 
 
-def _with_sklearn(reference: Reference, dataset: Dataset, why: str) -> FittedModel:
+def _pack_pickle(reference: ReferenceEstimator, dataset: Dataset, why: str) -> FittedModel:
     """Packages the estimator as a pickle, which only the model process loads."""
     import sklearn
 
@@ -348,4 +360,4 @@ def _with_sklearn(reference: Reference, dataset: Dataset, why: str) -> FittedMod
             "why": why,
         }
         files = {name: folder / name for name in (served.FILE, served.ABOUT)}
-        return packed_code(limits, dataset, {"estimator.py": Path(served.__file__)}, files)
+        return pack_code(limits, dataset, {"estimator.py": Path(served.__file__)}, files)

@@ -10,7 +10,7 @@ import torch
 from safetensors.torch import load_file
 
 from tondo.features.errors import BadInput
-from tondo.training.dataset import Rows
+from tondo.training.dataset import TrainingRows
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.package.structure.tensors import Architecture
@@ -20,10 +20,10 @@ from tondo.training.trainers.loading import is_on_disk
 from tondo.training.trainers.networks import NetworkTrainer, outputs_of
 from tondo.training.trainers.port import TrainingJob
 
-_TOGETHER = 32
-_UNUSED_PLACES = {"bert": 0, "camembert": 2, "roberta": 2, "xlm-roberta": 2}
+_BATCH_SIZE = 32
+_POSITION_OFFSETS = {"bert": 0, "camembert": 2, "roberta": 2, "xlm-roberta": 2}
 """The position embedding offset of each supported model type."""
-_PARTS = {
+_SUBLAYER_NAMES = {
     "self_attn.out_proj": "attention.output.dense",
     "norm1": "attention.output.LayerNorm",
     "linear1": "intermediate.dense",
@@ -31,7 +31,7 @@ _PARTS = {
     "norm2": "output.LayerNorm",
 }
 """Maps PyTorch's sublayer names to the transformers library's."""
-_MOST_BYTES = 2 << 30
+_MAX_CACHE_BYTES = 2 << 30
 
 
 class TextTrainer(NetworkTrainer):
@@ -58,17 +58,17 @@ class TextTrainer(NetworkTrainer):
         network.answer.requires_grad_(True)
         return network
 
-    def examples(self, network: Network, rows: Rows) -> Examples:
+    def examples(self, network: Network, rows: TrainingRows) -> Examples:
         """Precomputes the frozen layers' outputs, or returns tokens if those would not fit."""
         tokens = torch.from_numpy(rows.matrix)
         mask = ~torch.isnan(tokens)
         length, width = 1 + int(mask[:, 1:].any(0).sum()), network.words.embedding_dim
-        if is_on_disk(rows.matrix) or len(tokens) * length * width * 4 > _MOST_BYTES:
+        if is_on_disk(rows.matrix) or len(tokens) * length * width * 4 > _MAX_CACHE_BYTES:
             return Examples(tokens, rows)
         vectors = torch.full((len(tokens), length, width), torch.nan)
         network.eval()
         with torch.no_grad():
-            for part in torch.argsort(mask.sum(1)).split(_TOGETHER):
+            for part in torch.argsort(mask.sum(1)).split(_BATCH_SIZE):
                 hidden = network.read(tokens[part].to(self._device))
                 vectors[part, : hidden.shape[1]] = hidden.cpu()
         return Examples(vectors, rows)
@@ -82,12 +82,12 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
     """
     config = _config(name)
     kind, layers = config.get("model_type"), config.get("num_hidden_layers", 0)
-    if kind not in _UNUSED_PLACES or config.get("hidden_act") != "gelu":
+    if kind not in _POSITION_OFFSETS or config.get("hidden_act") != "gelu":
         raise BadInput(
             f"the pretrained model {name} is of type {kind}, which cannot be fine-tuned",
-            f"Choose a model of type {', '.join(_UNUSED_PLACES)} with gelu activation.",
+            f"Choose a model of type {', '.join(_POSITION_OFFSETS)} with gelu activation.",
         )
-    limit = config["max_position_embeddings"] - _UNUSED_PLACES[kind]
+    limit = config["max_position_embeddings"] - _POSITION_OFFSETS[kind]
     if columns > limit or tuned > layers:
         raise BadInput(
             f"the pretrained model {name} has {layers} layers and a limit of {limit} tokens",
@@ -107,8 +107,8 @@ def read_arguments(name: str, columns: int, tuned: int) -> dict[str, Any]:
 
 def read_tensors(name: str, arguments: Mapping[str, Any]) -> Tensors:
     """Loads the pretrained weights for a TextNetwork, except for its output layer."""
-    pretrained = _plain_names(load_file(pretrained_file(name, "model.safetensors")))
-    offset, columns = _UNUSED_PLACES[_config(name)["model_type"]], arguments["columns"]
+    pretrained = _normalize_names(load_file(pretrained_file(name, "model.safetensors")))
+    offset, columns = _POSITION_OFFSETS[_config(name)["model_type"]], arguments["columns"]
     positions = pretrained["embeddings.position_embeddings.weight"][offset : offset + columns]
     tensors = {
         "words.weight": pretrained["embeddings.word_embeddings.weight"],
@@ -128,7 +128,7 @@ def _config(name: str) -> Any:
     return orjson.loads(pretrained_file(name, "config.json").read_bytes())
 
 
-def _plain_names(tensors: Tensors) -> Tensors:
+def _normalize_names(tensors: Tensors) -> Tensors:
     """Strips the model prefix from tensor names and updates legacy LayerNorm names."""
     old = {"LayerNorm.gamma": "LayerNorm.weight", "LayerNorm.beta": "LayerNorm.bias"}
     plain = {}
@@ -148,6 +148,6 @@ def _layer(pretrained: Tensors, name: str) -> Tensors:
             for input in ("query", "key", "value")
         ]
         layer[f"self_attn.in_proj_{part}"] = torch.cat(inputs)
-        for ours, theirs in _PARTS.items():
+        for ours, theirs in _SUBLAYER_NAMES.items():
             layer[f"{ours}.{part}"] = pretrained[f"{name}.{theirs}.{part}"]
     return layer

@@ -8,20 +8,20 @@ from typing import Any
 import numpy as np
 import torch
 
-from tondo.training.dataset import Rows
+from tondo.training.dataset import TrainingRows
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.runtimes.mlp import MOST_SPREADS
+from tondo.training.package.runtimes.mlp import MAX_Z_SCORE
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.structure.tensors import Architecture
 from tondo.training.package.towers import SIDES
 from tondo.training.trainers.epochs import Examples
-from tondo.training.trainers.loading import rows_at_once
+from tondo.training.trainers.loading import chunk_rows
 from tondo.training.trainers.networks import NetworkTrainer, outputs_of
 from tondo.training.trainers.port import TrainingJob
 
-_WIDEST = 32
-_NAMED = 5
+_MAX_EMBEDDING_WIDTH = 32
+_MAX_LISTED = 5
 
 
 class TorchTrainer(NetworkTrainer):
@@ -49,10 +49,10 @@ class TorchTrainer(NetworkTrainer):
         network: Network = module_class(architecture.module)(**architecture.arguments)
         return network
 
-    def examples(self, network: Network, rows: Rows) -> Examples:
+    def examples(self, network: Network, rows: TrainingRows) -> Examples:
         return Examples(torch.from_numpy(rows.matrix), rows)
 
-    def prepared(self, network: Network, job: TrainingJob, rows: Rows) -> Network:
+    def prepared(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
         """Sets the input scaling, and a two-tower model's bias to the base rate's log odds."""
         center, spread = _scaling(job, rows.matrix)
         network.scale(torch.from_numpy(center), torch.from_numpy(spread))
@@ -61,7 +61,7 @@ class TorchTrainer(NetworkTrainer):
             torch.nn.init.constant_(network.bias, odds.item())
         return network
 
-    def extremes(self, network: Network, job: TrainingJob, rows: Rows) -> str:
+    def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint naming the columns with extreme outliers, or ""."""
         center, spread = _scaling(job, rows.matrix)
         largest = np.zeros(len(center))
@@ -69,11 +69,12 @@ class TorchTrainer(NetworkTrainer):
             distance = np.nanmax(np.abs(part - center) / spread, axis=0, initial=0.0)
             largest = np.maximum(largest, distance)
         names = job.columns or [f"column {index}" for index in range(len(largest))]
-        extreme = [names[index] for index in np.argsort(-largest) if largest[index] > MOST_SPREADS]
+        extreme = [names[index] for index in np.argsort(-largest) if largest[index] > MAX_Z_SCORE]
         if not extreme:
             return ""
         return (
-            f" {', '.join(extreme[:_NAMED])} have values over {MOST_SPREADS:g} standard deviations "
+            f" {', '.join(extreme[:_MAX_LISTED])} have values over {MAX_Z_SCORE:g} "
+            "standard deviations "
             "from their mean: limit them with clip(), or transform them with log()."
         )
 
@@ -99,7 +100,7 @@ def _scaling(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
 
 def _parts(matrix: Matrix) -> Iterator[Floats]:
     """Yields the rows as float64, in chunks if they are on disk."""
-    step = rows_at_once(matrix)
+    step = chunk_rows(matrix)
     for start in range(0, len(matrix), step):
         yield matrix[start : start + step].astype(np.float64)
 
@@ -117,7 +118,7 @@ def _arguments(
     """
     sizes = [job.categories[index] if job.categories else 0 for index in indexes]
     embeddings = [
-        [column, size, min(_WIDEST, round(1.6 * size**0.56))]
+        [column, size, min(_MAX_EMBEDDING_WIDTH, round(1.6 * size**0.56))]
         for column, size in enumerate(sizes)
         if size
     ]

@@ -25,10 +25,16 @@ import xgboost
 
 from tondo.features.errors import BadInput
 from tondo.features.values.naming import did_you_mean
-from tondo.training.dataset import ReadParts, Rows, read_parts
+from tondo.training.dataset import ReadParts, TrainingRows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Report
-from tondo.training.trainers.loading import by_group, forgetful, is_on_disk, loaded, rows_at_once
+from tondo.training.trainers.loading import (
+    chunk_rows,
+    collect_rows,
+    is_on_disk,
+    mask_categories,
+    sort_by_group,
+)
 from tondo.training.trainers.own_folder import own_folder
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
@@ -39,18 +45,18 @@ from tondo.training.trainers.resumable import (
     best_round,
     is_over,
     never,
+    progress_callback,
     read_checkpoint,
-    reporting,
     write_checkpoint,
 )
 from tondo.training.trainers.settings import parameters_at
 
-_NAMES = {
+_METRIC_NAMES = {
     ("classes", "logloss"): "mlogloss",
     ("quantiles", "pinball"): "quantile",
 }
 """XGBoost's metric names, where they depend on the output kind."""
-_OUR_NAMES = {theirs: ours for (_, ours), theirs in _NAMES.items()}
+_OUR_NAMES = {theirs: ours for (_, ours), theirs in _METRIC_NAMES.items()}
 # With other values, these parameters draw random numbers or drop trees.
 _UNSAMPLED = {
     "booster": "gbtree",
@@ -61,12 +67,12 @@ _UNSAMPLED = {
     "num_parallel_tree": 1,
 }
 _TREE_METHOD = "hist"
-_FEW_BYTES = 64 * 1024 * 1024
+_MAX_CACHED_BYTES = 64 * 1024 * 1024
 """The size limit for cached rows. Beyond it, training time dwarfs loading time."""
 _SOURCE_LINE = re.compile(r"^\[[\d:]+\] \S+:\d+: ")
 _UNUSED = re.compile(r"Parameters: \{ (.*) \} are not used")
 _CONSTRAINTS = "monotone_constraints"
-_ROUNDS = ("n_estimators", "num_boost_round", "num_round", "num_rounds", "iterations")
+_ROUNDS_ALIASES = ("n_estimators", "num_boost_round", "num_round", "num_rounds", "iterations")
 Curve = Mapping[str, tuple[float, ...]]
 
 
@@ -89,7 +95,7 @@ class LocalTrainer(ResumableTrainer):
         started = time.perf_counter()
         start = read_checkpoint(self._start) if self._start else Checkpoint()
         rows = self._rows(job)
-        last = self.train(rows, job, start, reporting(job, report))
+        last = self.train(rows, job, start, progress_callback(job, report))
         if self._keep:
             self._keep.mkdir(parents=True, exist_ok=True)
             write_checkpoint(self._keep, last)
@@ -105,7 +111,7 @@ class LocalTrainer(ResumableTrainer):
             return self._loaded[1]
         self._loaded = None  # free the memory before loading new rows
         rows = self.load_rows(job)
-        if sum(stat.st_size for _, stat in files) <= _FEW_BYTES:
+        if sum(stat.st_size for _, stat in files) <= _MAX_CACHED_BYTES:
             self._loaded = cache_key, rows
         return rows
 
@@ -113,10 +119,10 @@ class LocalTrainer(ResumableTrainer):
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
         with _xgboost_errors(job):
-            parts = forgetful(read(job.train, shard, shards), job.categories)
-            train_rows = loaded(job, parts)
+            parts = mask_categories(read(job.train, shard, shards), job.categories)
+            train_rows = collect_rows(job, parts)
             train = _matrix(job, train_rows, is_training=True)
-            validate = _matrix(job, loaded(job, read(job.validate, shard, shards)))
+            validate = _matrix(job, collect_rows(job, read(job.validate, shard, shards)))
             return LoadedRows(train, validate, is_on_disk(train_rows.matrix))
 
     def train(
@@ -130,7 +136,7 @@ class LocalTrainer(ResumableTrainer):
         current, booster = start, None
         while not _is_over(current, job):
             with _xgboost_errors(job):
-                if booster is None or _samples(job):
+                if booster is None or _uses_sampling(job):
                     model = bytearray(current.model) if current.model else None
                     parameters = _parameters(job, current.rounds)
                     booster = xgboost.Booster(
@@ -155,13 +161,13 @@ class LocalTrainer(ResumableTrainer):
         )
 
 
-def _matrix(job: TrainingJob, rows: Rows, is_training: bool = False) -> xgboost.DMatrix:
+def _matrix(job: TrainingJob, rows: TrainingRows, is_training: bool = False) -> xgboost.DMatrix:
     """Builds a DMatrix. Training rows are binned to save memory.
 
     Only the default tree method supports binning and gives the same model with external memory,
     which is used for on-disk rows.
     """
-    rows, options = by_group(rows), dict[str, Any](nthread=job.threads)
+    rows, options = sort_by_group(rows), dict[str, Any](nthread=job.threads)
     is_default = job.parameters.get("tree_method", _TREE_METHOD) == _TREE_METHOD
     is_binned = is_training and is_default
     if any(job.categories):
@@ -170,12 +176,12 @@ def _matrix(job: TrainingJob, rows: Rows, is_training: bool = False) -> xgboost.
         options["max_bin"] = job.parameters["max_bin"]
     if is_on_disk(rows.matrix) and is_default:
         kind = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
-        return kind(_Parts(job, rows), **options)
+        return kind(_ChunkIterator(job, rows), **options)
     kind = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix
     return kind(**_arrays(job, rows), **options)
 
 
-def _arrays(job: TrainingJob, rows: Rows) -> dict[str, Any]:
+def _arrays(job: TrainingJob, rows: TrainingRows) -> dict[str, Any]:
     types = ["c" if size else "q" for size in job.categories] if any(job.categories) else None
     return {
         "data": rows.matrix,
@@ -186,16 +192,16 @@ def _arrays(job: TrainingJob, rows: Rows) -> dict[str, Any]:
     }
 
 
-class _Parts(xgboost.DataIter):  # type: ignore[misc]
+class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
     """Feeds on-disk rows to XGBoost in chunks, without splitting ranking groups."""
 
-    def __init__(self, job: TrainingJob, rows: Rows) -> None:
+    def __init__(self, job: TrainingJob, rows: TrainingRows) -> None:
         super().__init__(cache_prefix=str(own_folder() / "rows"))
         self._job, self._rows, self._start = job, rows, 0
 
     def next(self, input_data: Callable[..., None]) -> bool:
         """Passes the next chunk to XGBoost. Returns False if none is left."""
-        start, end = self._start, self._start + rows_at_once(self._rows.matrix)
+        start, end = self._start, self._start + chunk_rows(self._rows.matrix)
         label, group = self._rows.label, self._rows.group
         if start >= len(label):
             return False
@@ -247,27 +253,27 @@ def _train_block(
     metrics: list[dict[str, float]] = []
     end = min(start.rounds - start.rounds % job.report_every + job.report_every, job.rounds)
     for number in range(start.rounds, end):
-        metrics.append(_round(booster, rows, number))
-        if is_urgent(number + 1) and not _samples(job):
+        metrics.append(_train_round(booster, rows, number))
+        if is_urgent(number + 1) and not _uses_sampling(job):
             break
-    curve = _extended(start.curve, metrics, job)
+    curve = _extend_curve(start.curve, metrics, job)
     return Checkpoint(bytes(booster.save_raw("ubj")), start.rounds + len(metrics), curve)
 
 
-def _samples(job: TrainingJob) -> bool:
+def _uses_sampling(job: TrainingJob) -> bool:
     if "schedule" in job.parameters:  # parameters can change between blocks
         return True
     return any(job.parameters.get(name, value) != value for name, value in _UNSAMPLED.items())
 
 
-def _round(booster: xgboost.Booster, rows: LoadedRows, number: int) -> dict[str, float]:
+def _train_round(booster: xgboost.Booster, rows: LoadedRows, number: int) -> dict[str, float]:
     booster.update(rows.train, number)
     line = booster.eval_set([(rows.validate, "v")], number)
     pairs = (part.rsplit(":", 1) for part in line.split("\t")[1:])
     return {_OUR_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
 
 
-def _extended(curve: Curve, metrics: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
+def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: TrainingJob) -> Curve:
     if job.metric not in metrics[0]:
         raise TrainingError(
             f"{job.name}: XGBoost did not measure {job.metric!r}",
@@ -288,16 +294,18 @@ def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
         fixed |= {"objective": "multi:softprob", "num_class": len(job.answer.names)}
     if job.answer.kind == "quantiles":
         fixed["quantile_alpha"] = [float(level) for level in job.answer.names]
-    return {**defaults, **_typed(parameters_at(job.parameters, first_round)), **fixed}
+    return {**defaults, **_coerce_parameters(parameters_at(job.parameters, first_round)), **fixed}
 
 
 def _metrics(job: TrainingJob) -> list[str]:
     extra = job.parameters.get("eval_metric", ("logloss",) if job.metric == "auc" else ())
     metrics = [extra] if isinstance(extra, str) else list(extra)
-    return list(dict.fromkeys([*metrics, _NAMES.get((job.answer.kind, job.metric), job.metric)]))
+    return list(
+        dict.fromkeys([*metrics, _METRIC_NAMES.get((job.answer.kind, job.metric), job.metric)])
+    )
 
 
-def _typed(parameters: Mapping[str, Any]) -> dict[str, Any]:
+def _coerce_parameters(parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Converts monotone constraints from a JSON list to the tuple that XGBoost expects."""
     if isinstance(parameters.get(_CONSTRAINTS), list):
         return {**parameters, _CONSTRAINTS: tuple(parameters[_CONSTRAINTS])}
@@ -309,7 +317,7 @@ def try_parameters(text: str) -> bytes:
 
     Call it in a child process.
     """
-    parameters = _typed(orjson.loads(text))
+    parameters = _coerce_parameters(orjson.loads(text))
     problem = _problem(parameters)
     for name, value in parameters.items() if problem else ():
         if _problem({name: value}) == problem:
@@ -326,7 +334,7 @@ def _problem(parameters: Mapping[str, Any]) -> str:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
         try:
-            _configured(parameters)
+            _full_config(parameters)
         except ValueError as error:  # includes XGBoostError
             return _reason(error)
     for warning in caught:
@@ -340,7 +348,7 @@ def _reason(error: Exception) -> str:
     return _SOURCE_LINE.sub("", str(error).strip().partition("\n")[0])
 
 
-def _configured(parameters: Mapping[str, Any]) -> Any:
+def _full_config(parameters: Mapping[str, Any]) -> Any:
     """Returns XGBoost's full configuration for these parameters, using dummy data."""
     objective = str(parameters.get("objective", ""))
     classes = {"num_class": 2} if objective.startswith("multi:") else {}
@@ -351,8 +359,8 @@ def _configured(parameters: Mapping[str, Any]) -> Any:
 
 
 def _hint_for(unused: str) -> str:
-    name, valid_names = unused.partition(",")[0], set(_names(_configured({})))
-    if name in _ROUNDS:
+    name, valid_names = unused.partition(",")[0], set(_names(_full_config({})))
+    if name in _ROUNDS_ALIASES:
         return "Set the number of rounds with the model's rounds argument."
     if name in valid_names:
         return "Remove the parameter: it is incompatible with the booster or the tree method."

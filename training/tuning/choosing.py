@@ -13,27 +13,27 @@ from tondo.features.errors import BadInput
 from tondo.features.system.extras import install_hint
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
-from tondo.training.comparison import frame_of
+from tondo.training.comparison import frame_for_service
 from tondo.training.plots import plot_search
 from tondo.training.progress import Progress, Report, silent
 from tondo.training.run import RunInputs
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.on_ray import Ports, search
-from tondo.training.tuning.search import Plan
-from tondo.training.tuning.trial import TRIALS, ranked, summary
+from tondo.training.tuning.search import SearchPlan
+from tondo.training.tuning.trial import TRIALS, rank_trials, summary
 
-FOLDER, PICTURE = "search", "trials.png"
+FOLDER, PLOT_FILE = "search", "trials.png"
 
 
-def choose(model: CanvasModel, inputs: RunInputs, plan: Plan, ports: Ports) -> CanvasModel:
+def choose(model: CanvasModel, inputs: RunInputs, plan: SearchPlan, ports: Ports) -> CanvasModel:
     """Runs a search and returns the model with the best trial's settings.
 
     The test rows are not used. Writes the ranked trials (``trials.json``) and a plot to the run's
     folder. An interrupted search resumes with its original data files.
     """
-    folder, recorder = inputs.folder / FOLDER, _Recorder()
-    frame = frame_of(model.service, inputs.frames, inputs.plans)
+    folder, recorder = inputs.folder / FOLDER, _JobRecorder()
+    frame = frame_for_service(model.service, inputs.frames, inputs.plans)
     context = RunContext(
         model=model,
         frame=frame,
@@ -44,40 +44,40 @@ def choose(model: CanvasModel, inputs: RunInputs, plan: Plan, ports: Ports) -> C
         report=silent,
     )
     ports.report(Progress("prepare"))
-    job = _kept(_job_of(context, recorder), folder)
+    job = _pin_data_files(_capture_job(context, recorder), folder)
     trials = search(plan, job, folder, ports, {"features": frame.plan.fingerprint})
     data = summary(trials, plan.metric)
     try:
-        plot_search(inputs.folder / PICTURE, trials.values(), plan.space, plan.metric)
+        plot_search(inputs.folder / PLOT_FILE, trials.values(), plan.space, plan.metric)
     except ModuleNotFoundError as error:
         data["noPlot"] = f"{error}. {install_hint(error)}"
     (inputs.folder / TRIALS).write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
     for subfolder in ("data", "folds", "models", "tune"):
         shutil.rmtree(folder / subfolder, ignore_errors=True)
-    return model.with_settings(ranked(trials, plan.metric)[0].parameters)
+    return model.with_settings(rank_trials(trials, plan.metric)[0].parameters)
 
 
-class _Recorded(Exception):
+class _JobCaptured(Exception):
     """Raised to abort the train step once its job has been captured."""
 
 
-class _Recorder(Trainer):
+class _JobRecorder(Trainer):
     """A trainer that captures the job instead of running it, so any train step can be tuned."""
 
     job: TrainingJob
 
     def fit(self, job: TrainingJob, report: Report) -> NoReturn:
         self.job = job
-        raise _Recorded
+        raise _JobCaptured
 
 
-def _job_of(context: RunContext, recorder: _Recorder) -> TrainingJob:
+def _capture_job(context: RunContext, recorder: _JobRecorder) -> TrainingJob:
     """Returns the job that the model's train step submits to its trainer."""
     model = context.model
     dataset = (model.prepare or steps.prepare)(context)
     try:
         (model.train or steps.train)(context, dataset)
-    except _Recorded:
+    except _JobCaptured:
         return recorder.job
     raise BadInput(
         f"the train step of {model.family} does not use the run's trainer",
@@ -85,7 +85,7 @@ def _job_of(context: RunContext, recorder: _Recorder) -> TrainingJob:
     )
 
 
-def _kept(job: TrainingJob, folder: Path) -> TrainingJob:
+def _pin_data_files(job: TrainingJob, folder: Path) -> TrainingJob:
     """Moves the job's files to the search folder, or reuses an interrupted search's files."""
     new, data = job.train.parent, folder / "data"
     if folder not in new.parents:  # the train step manages these files

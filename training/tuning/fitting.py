@@ -19,17 +19,17 @@ from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.features.values.number_text import score_text
 from tondo.training.dataset import read_rows
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress
-from tondo.training.scores import places_among
+from tondo.training.scores import in_batch_item_ranks
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.tuning.space import SETTINGS
 from tondo.training.tuning.trial import DONE, FAILED, FOLDS, Trial
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class SearchTask:
     """The configuration shared by all trials of a search.
 
     Trials are scored by ``metric``, which may differ from the job's early stopping metric.
@@ -42,13 +42,13 @@ class Task:
     folds: Path
 
 
-def run_trial(task: Task, trial: Trial, report: Callable[[Trial], None]) -> Trial:
+def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -> Trial:
     """Runs a trial and returns it with its value or failure reason.
 
     ``report`` receives each intermediate result and can stop the trial by raising an exception.
     """
     job, started = job_with(task.job, trial.parameters), time.perf_counter()
-    watched, best = job.metric, max if job.metric in RISING else min
+    watched, best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
     seen: list[tuple[int, float]] = []
 
     def snapshot(**outcome: Any) -> Trial:
@@ -65,10 +65,10 @@ def run_trial(task: Task, trial: Trial, report: Callable[[Trial], None]) -> Tria
     try:
         if trial.fold:
             files = (job.train, job.validate)
-            train, validate = (_without(file, task.folds, trial.fold) for file in files)
+            train, validate = (_drop_fold(file, task.folds, trial.fold) for file in files)
             job = replace(job, train=train, validate=validate)
         fitted = task.trainer.fit(job, on_progress)
-        value = _value(fitted, job, task.metric)
+        value = _validation_metric(fitted, job, task.metric)
         return snapshot(state=DONE, value=value, rounds=fitted.best_round + 1)
     except Exception as error:
         if isinstance(error, TondoError) and not isinstance(error, FeatureError | TrainingError):
@@ -84,7 +84,7 @@ def job_with(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
     return replace(job, parameters={**job.parameters, **others}, **settings)
 
 
-def _without(path: Path, folder: Path, fold: int) -> Path:
+def _drop_fold(path: Path, folder: Path, fold: int) -> Path:
     """Returns a copy of a data file with one fold removed, writing it on first use."""
     fold_path = folder / f"{path.stem}-{fold}.parquet"
     if not fold_path.exists():
@@ -96,7 +96,7 @@ def _without(path: Path, folder: Path, fold: int) -> Path:
     return fold_path
 
 
-def _value(fitted: FittedModel, job: TrainingJob, metric: str) -> float:
+def _validation_metric(fitted: FittedModel, job: TrainingJob, metric: str) -> float:
     """Computes the validation metric. Raises TrainingError if it is undefined."""
     rows = read_rows(job.validate)
     scores, is_retrieval = fitted.expected, job.answer.kind == "retrieval"
@@ -106,7 +106,7 @@ def _value(fitted: FittedModel, job: TrainingJob, metric: str) -> float:
             runtime: Any = open_runtime(fitted.framework, Path(folder))
         if is_retrieval:
             query, item = runtime.vectors(rows.matrix)
-            scores = places_among(query, item, rows.label)
+            scores = in_batch_item_ranks(query, item, rows.label)
         else:
             scores = runtime.predict(rows.matrix)
     value = MEASURES[job.answer.kind][metric](Outcomes(rows.label, scores, rows.group), job.answer)

@@ -44,7 +44,7 @@ class Journal:
         try:
             header, *lines = map(orjson.loads, intact.splitlines())
             for line in lines:
-                self._recall(line)
+                self._replay_line(line)
         except (ValueError, KeyError, TypeError) as error:
             raise DamagedData(f"{path} has a line that cannot be read: {error}", _HINT) from None
         current = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
@@ -73,7 +73,7 @@ class Journal:
             file.flush()
             os.fsync(file.fileno())
 
-    def _recall(self, line: dict[str, Any]) -> None:
+    def _replay_line(self, line: dict[str, Any]) -> None:
         self._before = line.pop("elapsed")
         line.pop("parent", None)  # earlier releases wrote it, and a line for each start of a trial
         if line["state"] != "running":

@@ -15,7 +15,7 @@ _FIXED = ("booster", "max_bin", "objective", "tree_method", *SETTINGS)
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class SearchPlan:
     """A search's parameter space, metric, method and budget.
 
     ``halving`` stops hopeless trials early. ``seconds`` limits the duration of the search, and
@@ -39,7 +39,7 @@ def generation_ends(training: CanvasModel | TrainingJob) -> list[int]:
     return [*ends, training.rounds]
 
 
-def check_plan(plan: Plan, training: CanvasModel | TrainingJob) -> None:
+def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
     """Raises BadInput for an unusable plan, or ModuleNotFoundError if TPE lacks Optuna."""
     hint = f"Trials are compared every {training.report_every} rounds. Lower report_every."
     generations = len(generation_ends(training))

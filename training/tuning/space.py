@@ -95,7 +95,7 @@ def read_space(texts: Mapping[str, Any]) -> tuple[dict[str, Option], dict[str, s
     return space, {name: str(text) for name, text in texts.items() if name not in space}
 
 
-def ends_of(space: Space) -> list[dict[str, Any]]:
+def boundary_settings(space: Space) -> list[dict[str, Any]]:
     """A few sets of parameters that together have every extreme value of the space."""
     count = max((len(option.ends()) for option in space.values()), default=0)
     return [

@@ -12,7 +12,7 @@ import numpy as np
 import orjson
 
 from tondo.features.system.files import atomic_write
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.results import TuningSummary
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
@@ -47,9 +47,9 @@ Trials = Mapping[tuple[int, int], Trial]
 """Trials by number and fold."""
 
 
-def ranked(trials: Trials, metric: str) -> list[Trial]:
+def rank_trials(trials: Trials, metric: str) -> list[Trial]:
     """Returns the completed full-data trials, best first. Ties go to the earlier trial."""
-    sign = -1 if metric in RISING else 1
+    sign = -1 if metric in HIGHER_IS_BETTER else 1
     scored = [t for t in trials.values() if not t.fold and t.state == DONE and t.value is not None]
     return sorted(scored, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
 
@@ -60,12 +60,12 @@ def summary(trials: Trials, metric: str) -> TuningSummary:
     ``noise`` is the standard error of a value. ``alike`` lists the trials that are as good as the
     best one: they differ from it by no more than twice the standard error of the difference.
     """
-    order = ranked(trials, metric)
+    order = rank_trials(trials, metric)
     others = [trial for trial in trials.values() if not trial.fold and trial not in order]
     return {
         "metric": metric,
         "best": order[0].number,
-        "alike": [trial.number for trial in order[1:] if _is_alike(trials, order[0], trial)],
+        "alike": [trial.number for trial in order[1:] if _is_tied(trials, order[0], trial)],
         "seconds": round(sum(trial.seconds for trial in trials.values()), 3),
         "trials": [
             {
@@ -83,7 +83,7 @@ def summary(trials: Trials, metric: str) -> TuningSummary:
     }
 
 
-def _is_alike(trials: Trials, best: Trial, other: Trial) -> bool:
+def _is_tied(trials: Trials, best: Trial, other: Trial) -> bool:
     pairs = zip(fold_values(trials, best.number), fold_values(trials, other.number), strict=False)
     error = standard_error([ours - theirs for ours, theirs in pairs])
     return error is not None and abs((best.value or 0) - (other.value or 0)) <= 2 * error
@@ -102,7 +102,7 @@ def fold_values(trials: Trials, number: int) -> list[float]:
     return [t.value for t in folds if t is not None and t.value is not None]
 
 
-def found_trials(folder: Path) -> TuningSummary:
+def read_trials(folder: Path) -> TuningSummary:
     """Reads a run's trial summary from its folder."""
     trials: TuningSummary = orjson.loads((folder / TRIALS).read_bytes())
     return trials
@@ -110,6 +110,6 @@ def found_trials(folder: Path) -> TuningSummary:
 
 def add_to_report(report: Path) -> None:
     """Adds the ranked trials of a run to its report."""
-    data = orjson.loads(report.read_bytes()) | {"search": found_trials(report.parent)}
+    data = orjson.loads(report.read_bytes()) | {"search": read_trials(report.parent)}
     with atomic_write(report) as temporary:
         temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))

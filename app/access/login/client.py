@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.access.identity_provider import TokenCheck, discover
-from tondo.app.access.json_requests import Answer, ask
-from tondo.app.access.private_urls import is_private
+from tondo.app.access.identity_provider import TokenVerifier, discover
+from tondo.app.access.json_requests import JsonReply, request_json
+from tondo.app.access.private_urls import is_secure_url
 from tondo.app.errors import NotFound, Unavailable
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
@@ -18,7 +18,7 @@ _HINT = "Ask an operator to check the platform's settings for single sign-on."
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class SignOnConfig:
     """The OpenID Connect settings that a platform publishes for signing in."""
 
     issuer: str
@@ -37,10 +37,10 @@ class Tokens:
     refresh_token: str
 
 
-def offer_of(url: str) -> Offer:
+def fetch_sign_on_config(url: str) -> SignOnConfig:
     """Fetches a platform's sign-on settings. Raises NotFound if it has no single sign-on."""
     hint = "Pass the URL of a running platform, such as https://tondo.example.com."
-    status, body = ask(f"{url}/api/v1/sign-on", hint)
+    status, body = request_json(f"{url}/api/v1/sign-on", hint)
     if status == 404:
         problem = str(body.get("detail") or f"{url} has no single sign-on")
         raise NotFound(problem, str(body.get("hint") or "Use an API key."))
@@ -48,16 +48,16 @@ def offer_of(url: str) -> Offer:
     if status != 200 or not all(isinstance(value, str) and value for value in values):
         raise Unavailable(f"{url} did not return valid sign-on settings", hint)
     issuer, client_id, scopes = map(str, values)
-    return Offer(issuer, client_id, scopes, str(body.get("clientSecret") or ""))
+    return SignOnConfig(issuer, client_id, scopes, str(body.get("clientSecret") or ""))
 
 
-class Client:
+class OidcClient:
     """An OpenID Connect client for a platform's identity provider."""
 
-    def __init__(self, offer: Offer, clock: Clock) -> None:
+    def __init__(self, offer: SignOnConfig, clock: Clock) -> None:
         self._offer = offer
         self._metadata = discover(offer.issuer)
-        self._verifier = TokenCheck(offer.issuer, [offer.client_id], clock)
+        self._verifier = TokenVerifier(offer.issuer, [offer.client_id], clock)
 
     @property
     def parameters(self) -> dict[str, str]:
@@ -76,25 +76,25 @@ class Client:
     def address(self, endpoint: str) -> str:
         """Returns an endpoint's URL. Raises Unavailable if it is missing or insecure."""
         url = str(self._metadata.get(endpoint, ""))
-        if not is_private(url):
+        if not is_secure_url(url):
             message = f"the provider {self._offer.issuer} has no {endpoint} at an https address"
             raise Unavailable(message, _HINT)
         return url
 
-    def post(self, endpoint: str, **form: str) -> Answer:
+    def post(self, endpoint: str, **form: str) -> JsonReply:
         """Sends a form to an endpoint."""
         client = {"client_id": self._offer.client_id}
         if self._offer.client_secret:
             client["client_secret"] = self._offer.client_secret
-        return ask(self.address(endpoint), _HINT, client | form)
+        return request_json(self.address(endpoint), _HINT, client | form)
 
     def tokens(
-        self, response: Answer, *, nonce: str | None = None, refresh_token: str = ""
+        self, response: JsonReply, *, nonce: str | None = None, refresh_token: str = ""
     ) -> Tokens:
         """Verifies and returns the tokens in a response. Raises Unauthorized if invalid."""
         status, body = response
         if status != 200 or not isinstance(body.get("id_token"), str):
-            raise refusal(body)
+            raise sign_in_error(body)
         claims = self._verifier.claims(body["id_token"])
         if nonce is not None and claims.get("nonce") != nonce:
             raise Unauthorized("the token belongs to another sign-in", "Try again.")
@@ -106,7 +106,7 @@ class Client:
         )
 
 
-def refusal(body: Mapping[str, Any]) -> Unauthorized:
+def sign_in_error(body: Mapping[str, Any]) -> Unauthorized:
     """Builds the error for a rejected sign-in, with the provider's reason."""
     reason = body.get("error_description") or body.get("error") or "it sent no token"
     return Unauthorized(f"the provider did not sign you in: {str(reason)[:500]}", _HINT)

@@ -18,19 +18,21 @@ from threading import Thread
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from tondo.app.access.login.client import Client, Tokens, refusal
+from tondo.app.access.login.client import OidcClient, Tokens, sign_in_error
 from tondo.app.errors import Conflict, Unavailable
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 _HOST = "127.0.0.1"
-_PATIENCE_SECONDS = 300.0
-_DONE = b"Sign-in response received. You can close this page and return to the terminal.\n"
-_STRANGE = b"This response does not match the sign-in in progress.\n"
+_TIMEOUT_S = 300.0
+_RECEIVED_PAGE = b"Sign-in response received. You can close this page and return to the terminal.\n"
+_MISMATCH_PAGE = b"This response does not match the sign-in in progress.\n"
 
 
-def by_browser(client: Client, open_page: Callable[[str], object], port: int = 0) -> Tokens:
+def run_browser_flow(
+    client: OidcClient, open_page: Callable[[str], object], port: int = 0
+) -> Tokens:
     """Signs in through a browser, which redirects to ``port`` (default: any free port).
 
     Raises Unauthorized if the provider rejects the sign-in, and Unavailable on timeout.
@@ -39,7 +41,7 @@ def by_browser(client: Client, open_page: Callable[[str], object], port: int = 0
 
     state, nonce, verifier = (secrets.token_urlsafe(32) for _ in range(3))
     challenge = urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=").decode()
-    with _answers(port, state) as (redirect, callbacks):
+    with _redirect_server(port, state) as (redirect, callbacks):
         page = httpx.URL(client.address("authorization_endpoint")).copy_merge_params(
             {
                 **client.parameters,
@@ -53,12 +55,12 @@ def by_browser(client: Client, open_page: Callable[[str], object], port: int = 0
         )
         open_page(str(page))
         try:
-            callback = callbacks.get(timeout=_PATIENCE_SECONDS)
+            callback = callbacks.get(timeout=_TIMEOUT_S)
         except Empty:
-            message = f"sign-in timed out after {_PATIENCE_SECONDS:.0f} seconds"
+            message = f"sign-in timed out after {_TIMEOUT_S:.0f} seconds"
             raise Unavailable(message, "Run the command again.") from None
     if "code" not in callback:
-        raise refusal(callback)
+        raise sign_in_error(callback)
     response = client.post(
         "token_endpoint",
         grant_type="authorization_code",
@@ -70,7 +72,7 @@ def by_browser(client: Client, open_page: Callable[[str], object], port: int = 0
 
 
 @contextmanager
-def _answers(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, str]]]]:
+def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, str]]]]:
     """Yields the redirect URL and a queue of the callbacks that match ``state``."""
     callbacks: Queue[Mapping[str, str]] = Queue()
 
@@ -83,7 +85,7 @@ def _answers(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, st
             self.send_response(200 if is_ours else 400)
             self.send_header("content-type", "text/plain; charset=utf-8")
             self.end_headers()
-            self.wfile.write(_DONE if is_ours else _STRANGE)
+            self.wfile.write(_RECEIVED_PAGE if is_ours else _MISMATCH_PAGE)
             if is_ours:
                 callbacks.put(query)
 
@@ -108,12 +110,12 @@ def _answers(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping[str, st
 
 DEVICE_ENDPOINT = "device_authorization_endpoint"
 _GRANT = "urn:ietf:params:oauth:grant-type:device_code"
-_USUAL_SECONDS = 5
-_LONGEST = 1_800
+_POLL_INTERVAL_S = 5
+_MAX_WAIT_S = 1_800
 
 
-def by_device(
-    client: Client,
+def run_device_flow(
+    client: OidcClient,
     show: Callable[[str], object],
     clock: Clock,
     wait: Callable[[float], object] = time.sleep,
@@ -124,11 +126,11 @@ def by_device(
     """
     status, grant = client.post(DEVICE_ENDPOINT, **client.parameters)
     if status != 200 or not grant.get("device_code") or not grant.get("user_code"):
-        raise refusal(grant)
+        raise sign_in_error(grant)
     show(f"On any device, open {grant.get('verification_uri')}")
     show(f"and enter the code {grant['user_code']}")
-    interval_s = _seconds(grant.get("interval"), _USUAL_SECONDS)
-    deadline = clock.now() + int(_seconds(grant.get("expires_in"), _LONGEST) * SECOND)
+    interval_s = _seconds(grant.get("interval"), _POLL_INTERVAL_S)
+    deadline = clock.now() + int(_seconds(grant.get("expires_in"), _MAX_WAIT_S) * SECOND)
     while clock.now() < deadline:
         wait(interval_s)
         response = client.post(
@@ -138,7 +140,7 @@ def by_device(
             case "authorization_pending":
                 pass
             case "slow_down":
-                interval_s += _USUAL_SECONDS
+                interval_s += _POLL_INTERVAL_S
             case _:
                 return client.tokens(response)
     raise Unauthorized("the code was not entered in time", "Run the command again.")
@@ -146,4 +148,4 @@ def by_device(
 
 def _seconds(value: object, default: float) -> float:
     """Returns the provider's duration in seconds, or the default if it is out of range."""
-    return value if isinstance(value, int | float) and 0 < value <= _LONGEST else default
+    return value if isinstance(value, int | float) and 0 < value <= _MAX_WAIT_S else default

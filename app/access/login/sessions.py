@@ -11,9 +11,9 @@ from urllib.parse import quote, unquote
 
 import typer
 
-from tondo.app.access.keys import locked, write_private
-from tondo.app.access.login.client import Client, Offer, Tokens, offer_of
-from tondo.app.access.login.flows import DEVICE_ENDPOINT, by_browser, by_device
+from tondo.app.access.keys import exclusive_file_lock, write_private
+from tondo.app.access.login.client import OidcClient, SignOnConfig, Tokens, fetch_sign_on_config
+from tondo.app.access.login.flows import DEVICE_ENDPOINT, run_browser_flow, run_device_flow
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.features.durations import MINUTE
 from tondo.features.system.clock import Clock, SystemClock
@@ -25,7 +25,7 @@ _CLOCK = SystemClock()
 @dataclass(frozen=True, slots=True)
 class _Session:
     url: str
-    offer: Offer
+    offer: SignOnConfig
     tokens: Tokens
 
 
@@ -36,9 +36,9 @@ def address(url: str) -> str:
     try:
         parsed_url = httpx.URL(url.strip()).copy_with(query=None, fragment=None)
     except httpx.InvalidURL as error:
-        raise BadInput(f"{url!r} is not a valid URL: {error}", _EXAMPLE) from None
+        raise BadInput(f"{url!r} is not a valid URL: {error}", _URL_HINT) from None
     if parsed_url.scheme not in ("http", "https") or not parsed_url.host or parsed_url.userinfo:
-        raise BadInput(f"{url!r} is not a valid platform URL", _EXAMPLE)
+        raise BadInput(f"{url!r} is not a valid platform URL", _URL_HINT)
     return str(parsed_url).rstrip("/")
 
 
@@ -55,19 +55,19 @@ def sign_in(
     URL to open.
     """
     url = address(url)
-    offer = offer_of(url)
-    client = Client(offer, clock)
+    offer = fetch_sign_on_config(url)
+    client = OidcClient(offer, clock)
     if open_page is None and client.has(DEVICE_ENDPOINT):
-        tokens = by_device(client, show, clock)
+        tokens = run_device_flow(client, show, clock)
     else:
-        tokens = by_browser(
+        tokens = run_browser_flow(
             client,
             open_page
             or (lambda page: show(f"Open this page in a browser on this machine:\n{page}")),
             port,
         )
-    with locked(_folder() / "lock"):
-        _keep(_Session(url, offer, tokens))
+    with exclusive_file_lock(_folder() / "lock"):
+        _save(_Session(url, offer, tokens))
     return tokens.who
 
 
@@ -80,11 +80,11 @@ def bearer(url: str, clock: Clock = _CLOCK) -> str:
     session = _read(url)
     if clock.now() < session.tokens.expires_at - MINUTE:
         return session.tokens.token
-    with locked(_folder() / "lock"):  # most providers accept a refresh token only once
+    with exclusive_file_lock(_folder() / "lock"):  # most providers accept a refresh token only once
         session = _read(url)  # another process may have renewed it
         if clock.now() >= session.tokens.expires_at - MINUTE:
-            session = _renewed(session, clock)
-            _keep(session)
+            session = _refresh(session, clock)
+            _save(session)
     return session.tokens.token
 
 
@@ -94,13 +94,13 @@ def sign_out(url: str) -> None:
     Raises NotFound if the user is not signed in there.
     """
     url = address(url)
-    with locked(_folder() / "lock"):
+    with exclusive_file_lock(_folder() / "lock"):
         if not _file(url).exists():
             others = ", ".join(signed_in()) or "no platform"
             raise NotFound(f"you are not signed in to {url}", f"You are signed in to {others}.")
         with suppress(TondoError):  # if revocation fails, the tokens still expire
             session = _read(url)
-            client, refresh_token = Client(session.offer, _CLOCK), session.tokens.refresh_token
+            client, refresh_token = OidcClient(session.offer, _CLOCK), session.tokens.refresh_token
             if refresh_token and client.has("revocation_endpoint"):
                 client.post("revocation_endpoint", token=refresh_token)
         _file(url).unlink()
@@ -111,18 +111,18 @@ def signed_in() -> list[str]:
     return sorted(unquote(file.stem) for file in _folder().glob("*.json"))
 
 
-def _renewed(session: _Session, clock: Clock) -> _Session:
+def _refresh(session: _Session, clock: Clock) -> _Session:
     refresh_token = session.tokens.refresh_token
     if not refresh_token:
-        raise Unauthorized(f"the sign-in to {session.url} has expired", _again(session.url))
-    client = Client(session.offer, clock)
+        raise Unauthorized(f"the sign-in to {session.url} has expired", _login_hint(session.url))
+    client = OidcClient(session.offer, clock)
     response = client.post(
         "token_endpoint", grant_type="refresh_token", refresh_token=refresh_token
     )
     try:
         tokens = client.tokens(response, refresh_token=refresh_token)
     except Unauthorized as error:
-        raise Unauthorized(error.what, _again(session.url)) from None
+        raise Unauthorized(error.what, _login_hint(session.url)) from None
     return _Session(session.url, session.offer, tokens)
 
 
@@ -137,19 +137,19 @@ def _file(url: str) -> Path:
 def _read(url: str) -> _Session:
     try:
         data = json.loads(_file(url).read_text())
-        return _Session(url, Offer(**data["offer"]), Tokens(**data["tokens"]))
+        return _Session(url, SignOnConfig(**data["offer"]), Tokens(**data["tokens"]))
     except FileNotFoundError:
-        raise Unauthorized(f"you are not signed in to {url}", _again(url)) from None
+        raise Unauthorized(f"you are not signed in to {url}", _login_hint(url)) from None
     except (ValueError, TypeError, KeyError):
-        raise Unauthorized(f"{_file(url)} is damaged", _again(url)) from None
+        raise Unauthorized(f"{_file(url)} is damaged", _login_hint(url)) from None
 
 
-def _keep(session: _Session) -> None:
+def _save(session: _Session) -> None:
     write_private(_file(session.url), json.dumps(asdict(session), indent=1))
 
 
-def _again(url: str) -> str:
+def _login_hint(url: str) -> str:
     return f"Run: tondo login {url}"
 
 
-_EXAMPLE = "Use a URL such as https://tondo.example.com or http://127.0.0.1:8000."
+_URL_HINT = "Use a URL such as https://tondo.example.com or http://127.0.0.1:8000."

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from typing import Literal, get_args
 
 from tondo.app.catalog.chains import chains_in
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import projects_in, served_models
 from tondo.app.catalog.version_facts import AlertKind
 from tondo.app.check_failures import Unknown
 from tondo.app.row_values import without_row_values
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
+from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, budget_usage, is_spent
 from tondo.features.durations import DAY, MINUTE
 
-FAST = 14.4
+FAST_BURN_RATE = 14.4
 """The burn rate that raises an alert: one hour of it uses 2% of the error budget."""
 
 
@@ -58,7 +58,7 @@ class Alert:
 Finding = Alert | Unknown
 
 
-def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:
+def drift_alerts(monitors: Iterable[StoredResource]) -> Iterator[Finding]:
     """Alerts from each monitor's last conclusive check, and from checks that failed since."""
     for monitor in monitors:
         resource, detail = monitor.resource, monitor.status.detail
@@ -70,7 +70,7 @@ def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:
 
 
 def budget_alerts(
-    stored: Sequence[Stored],
+    stored: Sequence[StoredResource],
     hour: Mapping[str, Counts],
     month: Mapping[str, Counts],
     estimates: Mapping[int, Mapping[str, int]],
@@ -91,8 +91,8 @@ def budget_alerts(
             continue
         counts, target = hour.get(model, Counts()), projects[resource.project].slo.availability
         hint = f"Run: tondo slo {resource.project}".strip()
-        rate = spent(counts, target) or 0
-        if rate >= FAST:
+        rate = budget_usage(counts, target) or 0
+        if rate >= FAST_BURN_RATE:
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
                 f"{rate:.0f} times as many as the SLO of {target:.6g} allows"

@@ -31,7 +31,7 @@ _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Stopped:
+class ComponentProblems:
     """The current problem with each platform component.
 
     An empty string means that the component is healthy, and ``Unknown`` that its check has no
@@ -54,7 +54,7 @@ def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:
     return {name: each for each in sources if (name := each.spec["definition"].get("stream"))}
 
 
-def part_findings(stopped: Stopped) -> dict[OutageKind, list[Finding]]:
+def component_findings(stopped: ComponentProblems) -> dict[OutageKind, list[Finding]]:
     """Returns the findings for each platform component, by alert kind."""
     findings: dict[OutageKind, list[Finding]] = {}
     for name, (part, kind, hint) in _HINTS.items():
@@ -66,7 +66,9 @@ def part_findings(stopped: Stopped) -> dict[OutageKind, list[Finding]]:
     return findings
 
 
-def stream_findings(stopped: Stopped, sources: Mapping[str, Resource]) -> Iterator[Finding]:
+def stream_findings(
+    stopped: ComponentProblems, sources: Mapping[str, Resource]
+) -> Iterator[Finding]:
     """Yields an alert for each stalled stream. ``sources`` comes from ``streams_in``.
 
     Streams depend on the online store, so their state is unknown while it is down.

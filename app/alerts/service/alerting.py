@@ -9,15 +9,20 @@ from typing import Any, cast
 
 from tondo.app.alerts.policy.deployments import rollout_alerts, unserved_alerts
 from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, budget_alerts, drift_alerts
-from tondo.app.alerts.policy.outages import Stopped, part_findings, stream_findings, streams_in
+from tondo.app.alerts.policy.outages import (
+    ComponentProblems,
+    component_findings,
+    stream_findings,
+    streams_in,
+)
 from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.automation_alerts import (
     job_alerts,
     materialization_alerts,
     training_alerts,
 )
-from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
-from tondo.app.alerts.service.book import AlertBook, Noted, Silence
+from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
+from tondo.app.alerts.service.book import AlertStore, Silence, StoredAlert
 from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.alerts.service.data_alerts import skew_alerts, stale_alerts
 from tondo.app.alerts.service.delivery import Delivery, alert_data, delivery_states
@@ -33,15 +38,15 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW
-from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.times import written
+from tondo.app.slo.service.ledger import SloLedger
+from tondo.app.times import format_time
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.clock import Clock
 
 Check = Callable[[], Iterable[Finding]]
 _KINDS: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
 """The alert kinds of checks that raise several. For other checks, the kind is the check's name."""
-_DATA_TIMING = Timing(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
+_DATA_TIMING = CheckTiming(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
 _log = logging.getLogger("tondo.control")
 
 
@@ -58,8 +63,8 @@ class Alerting:
         self._started = platform.clock.now()
         self._catalog = catalog
         self._home = platform.home
-        self._levels = LevelLedger(platform.home.levels)
-        self._book = AlertBook(platform.home.alerts)
+        self._levels = SloLedger(platform.home.levels)
+        self._book = AlertStore(platform.home.alerts)
         self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
         # These read the lake or query the replicas, which the control loop must not wait for.
         slow: dict[str, Check] = {
@@ -81,17 +86,17 @@ class Alerting:
         checks: dict[str, Check] = {
             "drift": lambda: drift_alerts(catalog.list("Monitor")),
             "rollout": lambda: rollout_alerts(catalog.list("Deployment")),
-            "unserved": partial(self._unserved, now),
-            "budget": partial(self._budgets, now),
+            "unserved": partial(self._check_serving, now),
+            "budget": partial(self._check_budgets, now),
             "training": partial(training_alerts, catalog, now),
             "materialization": partial(materialization_alerts, catalog, now),
             "job": partial(job_alerts, self._home),
-            **{name: partial(self._latest, name) for name in self._background},
+            **{name: partial(self._latest_findings, name) for name in self._background},
         }
-        self._note({name: _findings(check) for name, check in checks.items()})
+        self._record_findings({name: _findings(check) for name, check in checks.items()})
         self._ledger.save(checked_at=now)
 
-    def note_outages(self, find: Callable[[], Stopped]) -> None:
+    def record_outages(self, find: Callable[[], ComponentProblems]) -> None:
         """Records which platform components are down."""
         stopped = find()
 
@@ -100,31 +105,34 @@ class Alerting:
             sources = self._catalog.resources("Source") if stopped.streams else ()
             return stream_findings(stopped, streams_in(sources))
 
-        parts = {str(kind): findings for kind, findings in part_findings(stopped).items()}
-        self._note({**parts, "stream": _findings(streams)})
+        parts = {str(kind): findings for kind, findings in component_findings(stopped).items()}
+        self._record_findings({**parts, "stream": _findings(streams)})
         self._ledger.save()
 
     def note_chore(self, name: str, error: Exception | None) -> None:
         """Records a background task's outcome. Persistent failures raise an alert."""
         self._ledger.update(name, [failure_of(error)] if error else [], self._clock.now())
 
-    def _unserved(self, now: int) -> Iterable[Finding]:
+    def _check_serving(self, now: int) -> Iterable[Finding]:
         training = {run.resource.spec["model"] for run in self._catalog.in_phase("Run", *OPEN)}
         return unserved_alerts(self._catalog.list("Deployment"), training, self._started, now)
 
-    def _budgets(self, now: int) -> Iterable[Finding]:
-        hour, month = self._levels.lately(RECENT, now), self._levels.lately(WINDOW, now)
+    def _check_budgets(self, now: int) -> Iterable[Finding]:
+        hour, month = (
+            self._levels.recent_counts(RECENT, now),
+            self._levels.recent_counts(WINDOW, now),
+        )
         stored = self._catalog.list("Chain", "Deployment", "Project")
         return budget_alerts(stored, hour, month, self._levels.coverage(now).estimates)
 
-    def _latest(self, name: str) -> Iterable[Finding]:
+    def _latest_findings(self, name: str) -> Iterable[Finding]:
         """Returns a background check's latest findings, omitting deleted resources."""
         result = self._background[name].result
         if isinstance(result, Unknown):
             return [result]
         return [finding for finding in result if self._exists(finding.resource)]
 
-    def _note(self, findings: Mapping[str, Sequence[Finding]]) -> None:
+    def _record_findings(self, findings: Mapping[str, Sequence[Finding]]) -> None:
         """Records findings, which are keyed by check name."""
         now, has_receiver = self._clock.now(), self._settings.has_receiver
         alerts, unknown = list[Alert](), dict[str, set[str]]()
@@ -134,12 +142,12 @@ class Alerting:
             self._ledger.update(check, unknowns, now)
             for kind in _KINDS.get(check, (check,)):
                 unknown[kind] = {each.resource for each in unknowns}
-        alerts += [*self._undecided(unknown, alerts, now), *self._ledger.alerts()]
+        alerts += [*self._undecided_alerts(unknown, alerts, now), *self._ledger.alerts()]
         self._book.note(alerts, now, deliver=has_receiver, kinds=[*unknown, "check"])
         if has_receiver:
             self.delivery.start()
 
-    def _undecided(
+    def _undecided_alerts(
         self, unknown: Mapping[str, set[str]], current: Sequence[Alert], now: int
     ) -> list[Alert]:
         """Returns open alerts whose check has no result. ``unknown`` lists resources by kind."""
@@ -177,20 +185,20 @@ def _findings(check: Check) -> list[Finding]:
         return [failure_of(error)]
 
 
-def _as_alert(record: Noted) -> Alert:
+def _as_alert(record: StoredAlert) -> Alert:
     kind, pause = cast(Any, record.kind), PAUSES.get(record.kind, 0)
     return Alert(record.resource, kind, record.text, record.hint, record.version, pause)
 
 
 def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
     """Returns the alerts from the last 30 days with their delivery state, newest first."""
-    alerts, silenced = AlertBook(home.alerts).read(clock.now())
+    alerts, silenced = AlertStore(home.alerts).read(clock.now())
     states = delivery_states(home, alerts, silenced)
     return [
         {
             **alert_data(alert),
             "text": alert.text,
-            "ended": None if alert.ended is None else written(alert.ended),
+            "ended": None if alert.ended is None else format_time(alert.ended),
             "delivery": states[alert.id],
         }
         for alert in alerts
@@ -207,8 +215,8 @@ def silence_alerts(platform: Platform, resource: str, length: int, reason: str) 
         with platform.catalog() as catalog:
             resource = catalog.get(kind_of(kind), name).resource.address
     until = platform.clock.now() + length
-    end = written(until)
-    AlertBook(platform.home.alerts).silence(resource, Silence(until, reason, whoami()))
+    end = format_time(until)
+    AlertStore(platform.home.alerts).silence(resource, Silence(until, reason, whoami()))
     kind, _, name = resource.partition("/")
     note = {
         "kind": kind,

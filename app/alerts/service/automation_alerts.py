@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, message_of
 from tondo.app.catalog.store import Catalog
 from tondo.app.check_failures import Unknown
@@ -16,7 +16,7 @@ from tondo.app.installation.jobs.records import read_records
 from tondo.app.monitoring.policy.retraining import ACTED
 from tondo.features.durations import MINUTE
 
-_TO_RECOVER = MINUTE
+_GRACE_PERIOD = MINUTE
 """A schedule retries on every poll, so an error must last this long to raise an alert."""
 
 
@@ -24,7 +24,7 @@ class _Failure(NamedTuple):
     """A failed training run that ``starter``, a schedule or rule, started ``at`` (UTC µs)."""
 
     at: int
-    starter: Stored
+    starter: StoredResource
     family: str
     text: str
     hint: str
@@ -48,7 +48,7 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
             by_resource.setdefault(subject.resource.address, []).append(failure)
     for schedule in starters.values():
         is_training = schedule.resource.kind == "Schedule" and schedule.resource.spec["family"]
-        finding = _refusal(schedule, "training", now) if is_training else None
+        finding = _start_failure(schedule, "training", now) if is_training else None
         if finding is not None and finding.resource not in by_resource:
             yield finding
     for address, (first, *others) in by_resource.items():
@@ -67,11 +67,11 @@ def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
             text = f"the last scheduled materialization of {view} failed: {last.message}"
             hint = f"Run: tondo features materialize {view}"
             yield Alert(schedule.resource.address, "materialization", text, hint)
-        elif finding := _refusal(schedule, "materialization", now):
+        elif finding := _start_failure(schedule, "materialization", now):
             yield finding
 
 
-def _failed_runs(catalog: Catalog, starters: dict[str, Stored]) -> Iterator[_Failure]:
+def _failed_runs(catalog: Catalog, starters: dict[str, StoredResource]) -> Iterator[_Failure]:
     for run in catalog.in_phase("Run", FAILED):
         starter = starters.get(str(run.status.detail.get("by")))
         if starter is not None and run.created_at >= starter.created_at:
@@ -82,7 +82,7 @@ def _failed_runs(catalog: Catalog, starters: dict[str, Stored]) -> Iterator[_Fai
             yield _Failure(run.created_at, starter, family, text, hint)
 
 
-def _failed_starts(starters: dict[str, Stored]) -> Iterator[_Failure]:
+def _failed_starts(starters: dict[str, StoredResource]) -> Iterator[_Failure]:
     """Yields a failure for each rule that could not start its training run."""
     for address, rule in starters.items():
         acted = rule.status.condition(ACTED)
@@ -100,17 +100,17 @@ def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
     return any(
         run.status.phase == UNCHANGED
         or (run.status.phase == SUCCEEDED and run.status.detail.get("version"))
-        for run in catalog.starting("Run", f"{failure.family}-")
+        for run in catalog.list_by_prefix("Run", f"{failure.family}-")
         if run.created_at > failure.at and run.resource.spec["model"] == failure.family
     )
 
 
-def _refusal(schedule: Stored, kind: AutomationKind, now: int) -> Finding | None:
+def _start_failure(schedule: StoredResource, kind: AutomationKind, now: int) -> Finding | None:
     """Returns a finding if the schedule cannot start its job."""
     if schedule.status.phase != "Refused":
         return None
     address, refused = schedule.resource.address, schedule.status.conditions[0]
-    if now - refused.at < _TO_RECOVER:
+    if now - refused.at < _GRACE_PERIOD:
         return Unknown(address)
     text = f"the scheduled {kind} cannot start: {refused.message}"
     return Alert(address, kind, text, f"Run: tondo why {address}")

@@ -15,14 +15,14 @@ from tondo.features.durations import SECOND, duration
 from tondo.features.system.clock import Clock
 
 T = TypeVar("T")
-_MOST_THREADS = 3
+_MAX_THREADS = 3
 """A thread cannot be stopped, so attempts that hang must not pile up."""
-_REST = 20
+_PAUSE_FACTOR = 20
 """The pause after an attempt as a multiple of its duration, clamped by the check's timing."""
 
 
 @dataclass(frozen=True, slots=True)
-class Timing:
+class CheckTiming:
     """The minimum and maximum pause between attempts, and the timeout of each attempt, in µs."""
 
     shortest: int
@@ -33,7 +33,7 @@ class Timing:
 class BackgroundCheck(Generic[T]):
     """The latest result of ``check``. It is ``Unknown`` at first, after an error or a timeout."""
 
-    def __init__(self, check: Callable[[], T], clock: Clock, timing: Timing) -> None:
+    def __init__(self, check: Callable[[], T], clock: Clock, timing: CheckTiming) -> None:
         self._check, self._clock, self._timing = check, clock, timing
         self.result: T | Unknown = Unknown(why=NOT_YET)
         self._threads: list[threading.Thread] = []
@@ -50,7 +50,7 @@ class BackgroundCheck(Generic[T]):
                 self._record(Unknown(why=why), now)
             self._threads = [thread for thread in self._threads if thread.is_alive()]
             is_early = self._began <= now < self._due  # unless the clock was set back
-            if self._is_running or is_early or len(self._threads) >= _MOST_THREADS:
+            if self._is_running or is_early or len(self._threads) >= _MAX_THREADS:
                 return None
             self._attempts += 1
             thread = threading.Thread(
@@ -80,7 +80,7 @@ class BackgroundCheck(Generic[T]):
             pause = backoff(self._failures, shortest, longest)
             self._failures += 1
         else:
-            pause = min(max(_REST * (now - self._began), shortest), longest)
+            pause = min(max(_PAUSE_FACTOR * (now - self._began), shortest), longest)
             self._failures = 0
         self.result, self._due, self._is_running = result, now + pause, False
 

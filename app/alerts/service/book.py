@@ -14,7 +14,7 @@ from tondo.app.catalog.version_facts import AlertKind
 from tondo.app.installation.small_database import transaction
 from tondo.features.durations import DAY
 
-_KEPT = 30 * DAY
+_RETENTION = 30 * DAY
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS alerts (
     id INTEGER PRIMARY KEY AUTOINCREMENT, resource TEXT, kind TEXT, version INTEGER, text TEXT,
@@ -30,7 +30,7 @@ _WORD = re.compile(r"[^\W\d_]+")
 
 
 @dataclass(frozen=True, slots=True)
-class Noted:
+class StoredAlert:
     """A stored alert. Times are in UTC µs.
 
     ``ended`` is None while it is open. ``due`` is when to queue it for the receivers, None if there
@@ -71,7 +71,7 @@ class Silence:
 
 
 @dataclass(frozen=True, slots=True)
-class AlertBook:
+class AlertStore:
     """A SQLite store of alerts that the control loop and commands can update concurrently."""
 
     path: Path
@@ -96,14 +96,14 @@ class AlertBook:
                 old = last.get(key)
                 if old is None or (old.ended is not None and old.ended + alert.pause <= now):
                     id = _insert(db, alert, now, ended=None, due=now if deliver else None)
-                    _note_cause(db, id, alert, known=None)
+                    _record_cause(db, id, alert, known=None)
                     continue
                 # It may never have been delivered: silenced while it lasted, or no webhook yet.
-                is_new = _note_cause(db, old.id, alert, known=None if old.is_missed else "")
+                is_new = _record_cause(db, old.id, alert, known=None if old.is_missed else "")
                 due = now if deliver and (old.is_missed or is_new) else old.due
                 query = "UPDATE alerts SET text = ?, hint = ?, ended = NULL, due = ? WHERE id = ?"
                 db.execute(query, (alert.text, alert.hint, due, old.id))
-            silenced = _silenced(db, now)
+            silenced = _active_silences(db, now)
             for key in last.keys() - current.keys():
                 if last[key].ended is None:
                     # An alert that ended while silenced is not delivered.
@@ -112,8 +112,8 @@ class AlertBook:
                         "UPDATE alerts SET ended = ?, due = iif(?, NULL, due) WHERE id = ?", ended
                     )
             if deliver:
-                _end(db, kinds, silenced, now)
-            db.execute("DELETE FROM alerts WHERE ended < ?", (now - _KEPT,))
+                _schedule_resolutions(db, kinds, silenced, now)
+            db.execute("DELETE FROM alerts WHERE ended < ?", (now - _RETENTION,))
             db.execute("DELETE FROM told WHERE id NOT IN (SELECT id FROM alerts)")
 
     def tell(self, alert: Alert, now: int, *, deliver: bool) -> None:
@@ -122,7 +122,7 @@ class AlertBook:
         with transaction(self.path, _SCHEMA) as db:
             query = "SELECT 1 FROM alerts WHERE (resource, kind, version) = (?, ?, ?)"
             if db.execute(query, key).fetchone() is None:
-                due = now if deliver and alert.resource not in _silenced(db, now) else None
+                due = now if deliver and alert.resource not in _active_silences(db, now) else None
                 _insert(db, alert, now, ended=now, due=due)
 
     def position(self) -> int:
@@ -130,19 +130,19 @@ class AlertBook:
         with transaction(self.path, _SCHEMA) as db:
             return int(db.execute("SELECT max(id) FROM alerts").fetchone()[0] or 0)
 
-    def after(self, id: int, limit: int) -> list[Noted]:
+    def after(self, id: int, limit: int) -> list[StoredAlert]:
         """Returns up to ``limit`` alerts after the given id, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
             return _alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", id, limit)
 
-    def due(self, now: int) -> list[Noted]:
+    def due(self, now: int) -> list[StoredAlert]:
         """The alerts to deliver now, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
-            silenced = _silenced(db, now)
+            silenced = _active_silences(db, now)
             due = _alerts(db, "WHERE due <= ? ORDER BY id", now)
             return [alert for alert in due if alert.resource not in silenced]
 
-    def queued(self, alerts: Iterable[Noted]) -> None:
+    def mark_queued(self, alerts: Iterable[StoredAlert]) -> None:
         """Records that these alerts are in the outbox, which delivers them."""
         with transaction(self.path, _SCHEMA) as db:
             for alert in alerts:
@@ -160,21 +160,23 @@ class AlertBook:
     def silences(self, now: int) -> dict[str, Silence]:
         """Returns the active silences by resource."""
         with transaction(self.path, _SCHEMA) as db:
-            return _silenced(db, now)
+            return _active_silences(db, now)
 
-    def read(self, now: int) -> tuple[list[Noted], dict[str, Silence]]:
+    def read(self, now: int) -> tuple[list[StoredAlert], dict[str, Silence]]:
         """All alerts, latest first, and the resources that are silenced."""
         if not self.path.exists():
             return [], {}
         with transaction(self.path, _SCHEMA) as db:
-            return _alerts(db, "ORDER BY id DESC"), _silenced(db, now)
+            return _alerts(db, "ORDER BY id DESC"), _active_silences(db, now)
 
 
-def _alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[Noted]:
-    return [Noted(*row) for row in db.execute(f"SELECT {_COLUMNS} FROM alerts {clause}", values)]
+def _alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[StoredAlert]:
+    return [
+        StoredAlert(*row) for row in db.execute(f"SELECT {_COLUMNS} FROM alerts {clause}", values)
+    ]
 
 
-def _note_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None) -> bool:
+def _record_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None) -> bool:
     """Records an alert's cause, which is its wording without the numbers.
 
     Returns whether receivers last saw a different cause or a resolution. If nothing is stored yet,
@@ -188,7 +190,7 @@ def _note_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None
     return latest is not None and bool(latest != cause or is_over)
 
 
-def _end(
+def _schedule_resolutions(
     db: sqlite3.Connection, kinds: Collection[str], silenced: Collection[str], now: int
 ) -> None:
     """Schedules resolution messages for resolved alerts that receivers were notified of.
@@ -214,6 +216,6 @@ def _insert(
     return int(db.execute(query, (*values, since, ended, due)).lastrowid or 0)
 
 
-def _silenced(db: sqlite3.Connection, now: int) -> dict[str, Silence]:
+def _active_silences(db: sqlite3.Connection, now: int) -> dict[str, Silence]:
     rows = db.execute("SELECT resource, until, reason, actor FROM silences WHERE until > ?", (now,))
     return {resource: Silence(*silence) for resource, *silence in rows}

@@ -25,9 +25,9 @@ SIGNATURE = "X-Tondo-Signature"
 _TIMEOUT_S = 10.0
 _BAD_CONTENT = (400, 413, 422)
 """Status codes for an invalid message. Retrying it would block later messages forever."""
-_OPEN_FOR = timedelta(days=3650)
+_OPEN_ALERT_TTL = timedelta(days=3650)
 """Alertmanager resolves an alert at its end time, which must not happen because Tondo is down."""
-_NOTICE_FOR = timedelta(hours=1)
+_NOTICE_TTL = timedelta(hours=1)
 """Alertmanager notifies nobody of an alert that has already ended."""
 
 
@@ -95,9 +95,9 @@ def _for_alertmanager(alert: AlertMessage) -> dict[str, Any]:
     if _is_resolved(alert):
         end = alert["ended"]
     elif alert.get("notice"):
-        end = (datetime.now(UTC) + _NOTICE_FOR).isoformat()
+        end = (datetime.now(UTC) + _NOTICE_TTL).isoformat()
     else:
-        end = (datetime.fromisoformat(alert["since"]) + _OPEN_FOR).isoformat()
+        end = (datetime.fromisoformat(alert["since"]) + _OPEN_ALERT_TTL).isoformat()
     name = f"tondo_{alert['kind']}"
     return {
         "labels": {"alertname": name, "resource": alert["resource"], "id": alert["id"]},

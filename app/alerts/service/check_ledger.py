@@ -11,14 +11,14 @@ import orjson
 from tondo.app.alerts.policy.findings import NOT_YET, Alert
 from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.check_failures import Unknown
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.features.durations import MINUTE
 
-PATIENCE = 2 * MINUTE
+FAILURE_GRACE_PERIOD = 2 * MINUTE
 """A check that fails for this long raises an alert."""
-_FIRST_RESULT = 10 * MINUTE
+_FIRST_RESULT_TIMEOUT = 10 * MINUTE
 """How long a check may take to produce its first result after startup."""
-_CHECKED: Mapping[str, str] = {
+_CHECK_SUBJECTS: Mapping[str, str] = {
     "budget": "error budgets",
     "catalog": "the external catalog",
     "data": "data expectations",
@@ -62,9 +62,9 @@ class Gap:
     @property
     def text(self) -> str:
         """A message that says which check failed and why."""
-        if self.check not in _CHECKED:
+        if self.check not in _CHECK_SUBJECTS:
             return f"the background task {self.check} failed: {self.why}"
-        return f"could not check {_CHECKED[self.check]}: {self.why}"
+        return f"could not check {_CHECK_SUBJECTS[self.check]}: {self.why}"
 
     @property
     def hint(self) -> str:
@@ -76,7 +76,9 @@ class Gap:
     @property
     def is_overdue(self) -> bool:
         """Whether the gap has lasted long enough to raise an alert."""
-        return self.lasted >= (_FIRST_RESULT if self.why == NOT_YET else PATIENCE)
+        return self.lasted >= (
+            _FIRST_RESULT_TIMEOUT if self.why == NOT_YET else FAILURE_GRACE_PERIOD
+        )
 
 
 def read_checks(path: Path) -> tuple[int | None, list[Gap]]:
@@ -136,7 +138,9 @@ class CheckLedger:
             return
         self._at = self._at if checked_at is None else checked_at
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        write_whole(self._path, {"at": self._at, "gaps": [asdict(gap) for gap in self._all()]})
+        write_json_atomically(
+            self._path, {"at": self._at, "gaps": [asdict(gap) for gap in self._all()]}
+        )
         self._is_changed = False
 
     def _all(self) -> list[Gap]:

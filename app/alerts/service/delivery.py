@@ -8,22 +8,22 @@ from collections.abc import Iterable, Mapping, Sequence
 from threading import Thread
 
 from tondo.app.alerts.results import AlertMessage
-from tondo.app.alerts.service.book import AlertBook, Noted, Silence
+from tondo.app.alerts.service.book import AlertStore, Silence, StoredAlert
 from tondo.app.alerts.service.channels import PartlyDelivered, Rejected
 from tondo.app.alerts.service.outbox import Message, Outbox
 from tondo.app.alerts.service.receivers import (
     UNREADABLE,
     Receiver,
     describe_failure,
-    problem_of,
     read_receivers,
     receivers_of,
+    try_send,
 )
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.system.clock import Clock
 
@@ -39,7 +39,7 @@ class Delivery:
     def __init__(self, platform: Platform) -> None:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
-        self._book = AlertBook(platform.home.alerts)
+        self._book = AlertStore(platform.home.alerts)
         self._outbox = Outbox(platform.home.outbox)
         self._threads: dict[str, Thread] = {}
         self._keys: set[str] | None = None
@@ -52,13 +52,13 @@ class Delivery:
         self._update_receivers({receiver.key for receiver in receivers}, now)
         if changed := self._book.due(now):
             self._outbox.add(map(alert_data, changed), now)
-            self._book.queued(changed)
+            self._book.mark_queued(changed)
         waiting = {message.receiver for message in self._outbox.due(now)}
         for receiver in receivers:
             thread = self._threads.get(receiver.key)
             has_work = receiver.key in waiting or self._needs_repeat(receiver)
             if has_work and (thread is None or not thread.is_alive()):
-                thread = Thread(target=self._serve, args=[receiver], name="tondo:alerts")
+                thread = Thread(target=self._send_pending, args=[receiver], name="tondo:alerts")
                 thread.daemon = True
                 self._threads[receiver.key] = thread
                 thread.start()
@@ -81,17 +81,19 @@ class Delivery:
             self._outbox.add(map(alert_data, reversed(announced)), now, only_new=True)
             self._keys = keys
 
-    def _serve(self, receiver: Receiver) -> None:
+    def _send_pending(self, receiver: Receiver) -> None:
         """Sends a receiver its pending messages in order."""
         attempted: set[int] = set()
-        while messages := [each for each in self._due(receiver) if each.id not in attempted]:
+        while messages := [
+            each for each in self._due_messages(receiver) if each.id not in attempted
+        ]:
             for message in messages:
                 attempted.add(message.id)
                 self._send(receiver, message)
         if self._needs_repeat(receiver):
             self._repeat(receiver)
 
-    def _due(self, receiver: Receiver) -> list[Message]:
+    def _due_messages(self, receiver: Receiver) -> list[Message]:
         now = self._clock.now()
         silenced = self._book.silences(now)
         return [
@@ -133,7 +135,7 @@ class Delivery:
             _log.warning("open alerts could not be resent: %s", describe_failure(receiver, error))
 
 
-def alert_data(alert: Noted) -> AlertMessage:
+def alert_data(alert: StoredAlert) -> AlertMessage:
     """Returns the webhook payload for an alert.
 
     The ``id`` stays the same across updates and the resolution. A ``notice`` reports a single
@@ -145,21 +147,21 @@ def alert_data(alert: Noted) -> AlertMessage:
         "kind": alert.kind,
         "text": f"{alert.resource}: {alert.text}",
         "hint": alert.hint,
-        "since": written(alert.since),
+        "since": format_time(alert.since),
     }
     if alert.ended is not None:
-        data["ended"] = written(alert.ended)
+        data["ended"] = format_time(alert.ended)
     if alert.ended == alert.since:
         data["notice"] = True
     return data
 
 
-def _public_id(alert: Noted) -> str:
+def _public_id(alert: StoredAlert) -> str:
     return f"{alert.id}-{alert.since}"
 
 
 def delivery_states(
-    home: Home, alerts: Iterable[Noted], silenced: Mapping[str, Silence]
+    home: Home, alerts: Iterable[StoredAlert], silenced: Mapping[str, Silence]
 ) -> dict[int, str]:
     """Returns a description of each alert's delivery state, by alert id."""
     undelivered = defaultdict[str, list[Message]](list)
@@ -171,7 +173,7 @@ def delivery_states(
     }
 
 
-def _state(alert: Noted, undelivered: Sequence[Message], silence: Silence | None) -> str:
+def _state(alert: StoredAlert, undelivered: Sequence[Message], silence: Silence | None) -> str:
     problems = "; ".join(dict.fromkeys(each.problem for each in undelivered if each.problem))
     if alert.due is None and all(message.due is None for message in undelivered):
         if problems:
@@ -179,7 +181,7 @@ def _state(alert: Noted, undelivered: Sequence[Message], silence: Silence | None
         return "delivered" if alert.is_delivered else "not delivered"
     if silence is not None:
         why = f": {silence.reason}" if silence.reason else ""
-        return f"silenced by {silence.actor} until {written(silence.until)}{why}"
+        return f"silenced by {silence.actor} until {format_time(silence.until)}{why}"
     return f"will retry: {problems}" if problems else "waiting"
 
 
@@ -196,11 +198,11 @@ def send_test(clock: Clock, settings: Settings) -> None:
         "kind": "test",
         "text": "Project/test: this is a test",
         "hint": "",
-        "since": written(now),
+        "since": format_time(now),
     }
-    ended: AlertMessage = {**test, "ended": written(now)}
+    ended: AlertMessage = {**test, "ended": format_time(now)}
     # Resolve even after a failure: some recipients may have the alert, or the reply was lost.
-    results = [(problem_of(each, test), problem_of(each, ended)) for each in receivers]
+    results = [(try_send(each, test), try_send(each, ended)) for each in receivers]
     if problems := [first or second for first, second in results if first or second]:
         raise Unavailable(
             f"test alert not accepted by {'; '.join(problems)}", "Check the alert settings."

@@ -41,7 +41,10 @@ def _problems(lake: Lake, source: Source, now: int) -> Iterator[str]:
     snapshots = _snapshots(lake, source.table)
     if not isinstance(expect, Expect) or not snapshots:
         return
-    new_rows, invalid = _new(snapshots, now), _new(_snapshots(lake, dead_letter_name(source)), now)
+    new_rows, invalid = (
+        _count_new_rows(snapshots, now),
+        _count_new_rows(_snapshots(lake, dead_letter_name(source)), now),
+    )
     total = new_rows if expect.keep else new_rows + invalid
     if invalid > expect.most * total:
         yield f"{invalid:,} of {total:,} rows in the last day violated expectations"
@@ -49,7 +52,7 @@ def _problems(lake: Lake, source: Source, now: int) -> Iterator[str]:
         low, high = expect.daily
         if not low <= new_rows <= high:
             yield f"{new_rows:,} rows arrived in the last day, expected {low:,} to {high:,}"
-    last = _latest(snapshots)
+    last = _last_arrival(snapshots)
     if expect.fresh is not None and now - last > expect.fresh:
         yield f"no row has arrived for more than {duration(expect.fresh)}"
 
@@ -58,13 +61,13 @@ def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
     return lake.history(table).snapshots if table in lake.tables() else ()
 
 
-def _new(snapshots: Sequence[Snapshot], now: int) -> int:
+def _count_new_rows(snapshots: Sequence[Snapshot], now: int) -> int:
     """Returns the number of rows that arrived in the last day."""
     before = [snapshot.rows for snapshot in snapshots if snapshot.at <= now - DAY]
     return max(0, snapshots[-1].rows - (before[-1] if before else 0)) if snapshots else 0
 
 
-def _latest(snapshots: Sequence[Snapshot]) -> int:
+def _last_arrival(snapshots: Sequence[Snapshot]) -> int:
     """Returns when rows last arrived (UTC µs)."""
     for earlier, later in zip(reversed(snapshots[:-1]), reversed(snapshots[1:]), strict=True):
         if later.rows > earlier.rows:

@@ -13,15 +13,15 @@ from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse
 
-_ENOUGH = 10
+_MIN_REQUESTS = 10
 """A model is evaluated each time it has received at least this many requests."""
-_MOST_SHARE = 0.1
+_MAX_FALLBACK_RATE = 0.1
 _TIMEOUT_S = 10.0
 _log = logging.getLogger("tondo.control")
 
 
 @dataclass(slots=True)
-class _Answers:
+class _ResponseCounts:
     """A model's response counts since its last evaluation, and the problem found then.
 
     ``problem`` is empty if there was none, and None before the first evaluation.
@@ -33,10 +33,10 @@ class _Answers:
     problem: str | None = None
 
     def judge(self) -> None:
-        if self.total < _ENOUGH:
+        if self.total < _MIN_REQUESTS:
             return
         text = f"the fallback served {self.fallbacks:,} of the last {self.total:,} requests"
-        is_frequent = self.fallbacks > _MOST_SHARE * self.total
+        is_frequent = self.fallbacks > _MAX_FALLBACK_RATE * self.total
         self.problem = f"{text} ({self.reason})" if is_frequent else ""
         self.total = self.fallbacks = 0
 
@@ -46,14 +46,14 @@ class FallbackCheck:
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._answers: dict[str, _Answers] = {}
+        self._answers: dict[str, _ResponseCounts] = {}
 
     def __call__(self) -> Iterator[Finding]:
         """Polls the replicas. A model without enough new requests keeps its last result."""
         with self._platform.catalog() as catalog:
             deployments = [each for each in catalog.resources("Deployment") if _has_fallback(each)]
         models = served_models(deployments)
-        self._answers = {model: self._answers.get(model, _Answers()) for model in models}
+        self._answers = {model: self._answers.get(model, _ResponseCounts()) for model in models}
         self._add(take_counts(self._platform) if models else ())
         for model, deployment in models.items():
             usage, address = self._answers[model], deployment.address

@@ -9,28 +9,28 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tondo.app.alerts.policy.findings import NOT_YET
-from tondo.app.alerts.policy.outages import Stopped, streams_in
-from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.alerts.policy.outages import ComponentProblems, streams_in
+from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.check_failures import Unknown
 from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.home import LEAST_FREE
+from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import FeatureError
 from tondo.serving.on_ray import unhealthy
 
-_SILENT = 5 * SECOND
+_WORKER_TIMEOUT = 5 * SECOND
 """A stream worker that has not responded for this long is considered down."""
-_STARTING = MINUTE
+_WORKER_STARTUP = MINUTE
 """How long a new worker may take to respond for the first time."""
-_OPENING = 3 * MINUTE
+_PROXY_STARTUP = 3 * MINUTE
 """How long the HTTP port may stay closed after the platform starts."""
-_DOOR_S, _HEALTH = 5.0, "/-/healthz"
-_TIMING = Timing(shortest=0, longest=0, timeout=MINUTE)
+_PROXY_TIMEOUT_S, _HEALTH = 5.0, "/-/healthz"
+_TIMING = CheckTiming(shortest=0, longest=0, timeout=MINUTE)
 
 
 class Outages:
@@ -51,19 +51,19 @@ class Outages:
             "predictors": unhealthy,
             "streams": self._streams,
             "catalog": self._catalog,
-            "door": self._door,
-            "disk": self._disk,
+            "door": self._check_proxy,
+            "disk": self._check_disk,
             "services": ServiceCheck(platform),
         }
         self._checks = {
             name: BackgroundCheck(check, platform.clock, _TIMING) for name, check in parts.items()
         }
 
-    def __call__(self) -> Stopped:
+    def __call__(self) -> ComponentProblems:
         """The latest result of each check."""
         refresh(*self._checks.values())
         results: dict[str, Any] = {name: check.result for name, check in self._checks.items()}
-        return Stopped(**results)
+        return ComponentProblems(**results)
 
     def _catalog(self) -> str | Unknown:
         """Returns why the external catalog is out of date, or "" if it is current."""
@@ -71,7 +71,7 @@ class Outages:
             return ""
         return self.tables.problem() if self.tables.has_run else Unknown(why=NOT_YET)
 
-    def _door(self) -> str | Unknown:
+    def _check_proxy(self) -> str | Unknown:
         """Returns why the HTTP proxy is not responding, or "" if it is healthy."""
         cluster = self.platform.cluster()
         if cluster is None:
@@ -79,25 +79,25 @@ class Outages:
         if not cluster.http:
             return ""
         url = urlsplit(cluster.http)
-        connection = HTTPConnection(url.hostname or "", url.port, timeout=_DOOR_S)
+        connection = HTTPConnection(url.hostname or "", url.port, timeout=_PROXY_TIMEOUT_S)
         try:
             connection.request("GET", _HEALTH)
             connection.getresponse().read()
             self._proxy_was_up = True
         except (OSError, HTTPException) as error:
             started = int(cluster.started_at * SECOND) or self._started
-            if not self._proxy_was_up and self.platform.clock.now() - started < _OPENING:
+            if not self._proxy_was_up and self.platform.clock.now() - started < _PROXY_STARTUP:
                 return Unknown(why=NOT_YET)
             return f"{cluster.http} is not responding: {error or type(error).__name__}"
         finally:
             connection.close()
         return ""
 
-    def _disk(self) -> str:
+    def _check_disk(self) -> str:
         """Returns a warning if disk space is low, or "" otherwise."""
         root = self.platform.home.root
-        is_low = shutil.disk_usage(root).free < LEAST_FREE
-        return f"less than {LEAST_FREE / 2**30:g} GiB are free in {root}" if is_low else ""
+        is_low = shutil.disk_usage(root).free < MIN_FREE_BYTES
+        return f"less than {MIN_FREE_BYTES / 2**30:g} GiB are free in {root}" if is_low else ""
 
     def _store(self) -> str:
         """Returns the online store's error, if any. An embedded store needs no check."""
@@ -129,7 +129,7 @@ class Outages:
             if status.get("is_starting")
         }
         for name, since in self._silent_since.items():
-            if now - since <= (_SILENT if name in self._responsive else _STARTING):
+            if now - since <= (_WORKER_TIMEOUT if name in self._responsive else _WORKER_STARTUP):
                 streams[name.split(":")[2]] = Unknown(why=NOT_YET)
             else:
                 problems[name] = "is not responding" if name in running else "is not running"

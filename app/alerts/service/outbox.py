@@ -14,7 +14,7 @@ from tondo.app.installation.small_database import transaction
 from tondo.app.retries import backoff
 from tondo.features.durations import MINUTE, SECOND
 
-_FIRST_RETRY, _LONGEST_WAIT = 10 * SECOND, 5 * MINUTE
+_FIRST_RETRY, _MAX_BACKOFF = 10 * SECOND, 5 * MINUTE
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS receivers (key TEXT PRIMARY KEY);
 CREATE TABLE IF NOT EXISTS messages (
@@ -87,7 +87,7 @@ class Outbox:
 
     def record(self, message: Message, problem: str, now: int, *, retry: bool) -> None:
         """Records an attempt. Each retry waits twice as long as the one before."""
-        wait = backoff(message.tries, _FIRST_RETRY, _LONGEST_WAIT)
+        wait = backoff(message.tries, _FIRST_RETRY, _MAX_BACKOFF)
         with transaction(self.path, _SCHEMA) as db:
             db.execute(
                 "UPDATE messages SET due = ?, tries = tries + 1, problem = ? WHERE id = ?",

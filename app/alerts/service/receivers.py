@@ -52,7 +52,7 @@ def read_receivers(settings: AlertSettings) -> list[Receiver]:
         receiver = _receiver(settings.webhook_url, "alerts.webhook_url", settings)
         receivers.append(replace(receiver, name="webhook"))
     if settings.receivers_file:
-        receivers += _listed(Path(settings.receivers_file), settings)
+        receivers += _read_receivers_file(Path(settings.receivers_file), settings)
     return list({receiver.key: receiver for receiver in receivers}.values())
 
 
@@ -64,7 +64,7 @@ def receivers_of(settings: AlertSettings) -> list[Receiver]:
     return receivers
 
 
-def problem_of(receiver: Receiver, alert: AlertMessage) -> str:
+def try_send(receiver: Receiver, alert: AlertMessage) -> str:
     """Sends an alert, and returns what went wrong, or an empty string."""
     try:
         receiver.send(alert)
@@ -78,12 +78,12 @@ def describe_failure(receiver: Receiver, error: Exception) -> str:
     return f"{receiver.name}: {' '.join(str(error).split()) or type(error).__name__}"
 
 
-def _listed(file: Path, settings: AlertSettings) -> list[Receiver]:
+def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
     try:
         lines = file.read_text(encoding="utf-8-sig").splitlines()
     except (OSError, UnicodeError) as error:
         why = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
-        return [_invalid(UNREADABLE, f"alerts.receivers_file: {file}: {why}")]
+        return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {why}")]
     by_line = {
         number: _receiver(address, f"{file}, line {number}", settings)
         for number, line in enumerate(lines, 1)
@@ -101,10 +101,10 @@ def _receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
     try:
         kind, url = _parse(address)
     except ValueError:
-        return _invalid(key, f"{origin} is not a valid alert receiver URL")
+        return _invalid_receiver(key, f"{origin} is not a valid alert receiver URL")
     if missing := [n for n in _REQUIRED.get(kind, ()) if n not in channels.parameters(url)]:
         needed = "&".join(f"{name}=…" for name in missing)
-        return _invalid(key, f"{origin} needs {needed} in its query string")
+        return _invalid_receiver(key, f"{origin} needs {needed} in its query string")
     name = f"{kind or url.scheme} {url.hostname}"
     if not kind:
         secret_file = settings.webhook_secret_file
@@ -125,7 +125,7 @@ def _parse(address: str) -> tuple[str, SplitResult]:
     return kind, url._replace(scheme=scheme)
 
 
-def _invalid(key: str, error: str) -> Receiver:
+def _invalid_receiver(key: str, error: str) -> Receiver:
     def fail(_: AlertMessage) -> None:
         raise DeliveryError(error)
 

@@ -9,13 +9,13 @@ from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.check_ledger import read_checks
 from tondo.app.catalog.platform_parts import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS, SERVICES
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 
 CLUSTER = "Platform/cluster"
-LATELY = MINUTE
+MAX_CHECK_AGE = MINUTE
 """Checks older than this are overdue. The control loop runs them three times per interval."""
-_FOR_TEAMS = {
+_GENERIC_MESSAGES = {
     CHECKS: "some checks have no result, so alerts may be missing",
     FRONT_DOOR: "the HTTP port is not responding",
     ONLINE_STORE: "the online store is not responding, so predictions lack features",
@@ -27,7 +27,7 @@ _STATUS = "Run: tondo status"
 
 
 @dataclass(frozen=True, slots=True)
-class Unchecked:
+class CoverageGap:
     """A gap in a resource's alert coverage, with its start time (UTC µs) if known."""
 
     resource: str
@@ -37,22 +37,22 @@ class Unchecked:
     is_public: bool = False
 
 
-def unchecked(platform: Platform) -> list[Unchecked]:
+def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     """Returns the gaps in alert coverage, except those that have already raised an alert."""
     at, gaps = read_checks(platform.home.alert_checks)
     if platform.cluster() is None:
-        return [Unchecked(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
-    if at is None or platform.clock.now() - at > LATELY:
-        when = "yet" if at is None else f"since {written(at)}"
+        return [CoverageGap(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
+    if at is None or platform.clock.now() - at > MAX_CHECK_AGE:
+        when = "yet" if at is None else f"since {format_time(at)}"
         text = f"the control plane has not checked for alerts {when}"
-        return [Unchecked(CHECKS, text, _STATUS, at, is_public=True)]
-    return [Unchecked(g.subject, g.text, g.hint, g.since) for g in gaps if not g.is_overdue]
+        return [CoverageGap(CHECKS, text, _STATUS, at, is_public=True)]
+    return [CoverageGap(g.subject, g.text, g.hint, g.since) for g in gaps if not g.is_overdue]
 
 
 def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[ListedAlert]:
     """Returns coverage gaps as alert list rows, one per resource. They are never delivered."""
     rows: dict[str, ListedAlert] = {}
-    for gap in unchecked(platform):
+    for gap in coverage_gaps(platform):
         is_visible = gap.is_public or may_see(gap.resource)
         if not is_visible and gap.resource != CHECKS:
             continue
@@ -63,9 +63,9 @@ def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[L
             "id": f"unchecked-{gap.resource}",
             "resource": gap.resource,
             "kind": "unchecked",
-            "text": gap.text if is_visible else _FOR_TEAMS[CHECKS],
+            "text": gap.text if is_visible else _GENERIC_MESSAGES[CHECKS],
             "hint": gap.hint,
-            "since": None if gap.since is None else written(gap.since),
+            "since": None if gap.since is None else format_time(gap.since),
             "ended": None,
             "delivery": "not delivered",
         }
@@ -75,7 +75,14 @@ def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[L
 def outage_rows(alerts: Iterable[ListedAlert], may_see: Callable[[str], bool]) -> list[ListedAlert]:
     """Returns generic versions of the open platform alerts that the caller cannot view."""
     return [
-        {**row, "text": _FOR_TEAMS[row["resource"]], "hint": _STATUS, "delivery": "to operators"}
+        {
+            **row,
+            "text": _GENERIC_MESSAGES[row["resource"]],
+            "hint": _STATUS,
+            "delivery": "to operators",
+        }
         for row in alerts
-        if row["ended"] is None and row["resource"] in _FOR_TEAMS and not may_see(row["resource"])
+        if row["ended"] is None
+        and row["resource"] in _GENERIC_MESSAGES
+        and not may_see(row["resource"])
     ]

@@ -9,12 +9,12 @@ from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.owners import former_projects
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.project_lookup import homes_in
+from tondo.app.operations.project_lookup import subject_project_lookup
 
 
 def visible_alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
     """Returns the alerts that a caller can view, preceded by any gaps in alert coverage."""
-    home, recorded = homes_in(platform), list_alerts(platform.home, platform.clock)
+    home, recorded = subject_project_lookup(platform), list_alerts(platform.home, platform.clock)
 
     def may_see(address: str) -> bool:
         return who.may(Role.VIEWER, home(address))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 
 
 def mcp() -> None:
@@ -10,6 +10,6 @@ def mcp() -> None:
 
     The agent starts this command and uses the Model Context Protocol on standard input and output.
     """
-    from tondo.app.api.agents.server import over_standard_streams
+    from tondo.app.api.agents.server import serve_stdio
 
-    over_standard_streams(here()._begin)
+    serve_stdio(current_client()._begin)

@@ -19,12 +19,13 @@ from tondo.app.errors import NotFound, TondoError
 from tondo.app.operations.declaring import interface
 from tondo.features.values.naming import did_you_mean
 
-_ABOUT = """Tondo is a machine-learning platform: features, models, deployments and their history.
+_INSTRUCTIONS = """\
+Tondo is a machine-learning platform: features, models, deployments and their history.
 Find features and models before you make new ones. Tools that change something first answer with a
 plan and a text to confirm it: show the plan to the person you work for, then repeat the call."""
 
 
-def over_standard_streams(run: Run) -> None:
+def serve_stdio(run: Run) -> None:
     """Serves MCP on standard input and output until the agent closes the input."""
     server = _server(run)
 
@@ -35,7 +36,7 @@ def over_standard_streams(run: Run) -> None:
     anyio.run(serve)
 
 
-async def over_http(run: Run, scope: Any, receive: Any, send: Any) -> None:
+async def serve_mcp_request(run: Run, scope: Any, receive: Any, send: Any) -> None:
     """Handles one stateless MCP request."""
     manager = StreamableHTTPSessionManager(_server(run), json_response=True, stateless=True)
     async with manager.run():
@@ -43,7 +44,7 @@ async def over_http(run: Run, scope: Any, receive: Any, send: Any) -> None:
 
 
 @cache
-def _listed() -> list[types.Tool]:
+def _tool_definitions() -> list[types.Tool]:
     """Returns the MCP tool definitions. Cached, because building their schemas is slow."""
     return [
         types.Tool(
@@ -60,10 +61,10 @@ def _listed() -> list[types.Tool]:
 
 def _server(run: Run) -> Server[Any]:
     async def list_tools(context: Any, call: Any) -> types.ListToolsResult:
-        return types.ListToolsResult(tools=_listed())
+        return types.ListToolsResult(tools=_tool_definitions())
 
     async def call_tool(context: Any, call: types.CallToolRequestParams) -> types.CallToolResult:
-        work = partial(_answered, run, call.name, call.arguments or {})
+        work = partial(_call_tool, run, call.name, call.arguments or {})
         text, has_failed = await anyio.to_thread.run_sync(work)
         content: list[types.ContentBlock] = [types.TextContent(type="text", text=text)]
         return types.CallToolResult(content=content, is_error=has_failed)
@@ -71,13 +72,13 @@ def _server(run: Run) -> Server[Any]:
     return Server(
         "tondo",
         version=version("tondo"),
-        instructions=_ABOUT,
+        instructions=_INSTRUCTIONS,
         on_list_tools=list_tools,
         on_call_tool=call_tool,
     )
 
 
-def _answered(run: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
+def _call_tool(run: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
     """Calls a tool. Returns its JSON result or error message, and whether it failed."""
     interface.set("MCP")  # each call has its own context
     try:

@@ -20,7 +20,7 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 from tondo.app.api.registry import all_operations
 from tondo.app.api.results.agents import RunningToolCall, UnconfirmedToolCall
 from tondo.app.operations import files_and_work
-from tondo.app.operations.declaring import AnyOperation, checked, is_body, sent_files
+from tondo.app.operations.declaring import AnyOperation, file_fields, is_body, validate_body
 from tondo.app.operations.results import StartedWork, UploadedFile, WorkState
 from tondo.app.projects import operations as project_operations
 
@@ -29,13 +29,13 @@ Run = Callable[..., Any]
 
 A long-running operation starts in the background and returns its ``work`` id.
 """
-_PLANNING = ("dry_run", "planned_at")
+_PLAN_FIELDS = ("dry_run", "planned_at")
 """Fields that the plan and confirm calls set automatically."""
 _ROWS = "rows"
 """The request field for a data file. Agents can also pass the rows inline."""
-_PATIENCE_S, _POLL_S = 45.0, 0.3
+_TIMEOUT_S, _POLL_S = 45.0, 0.3
 """How long a call waits for background work. Many agents time out after a minute."""
-_LATER = "The operation is still running. Call files_show_work to get its result."
+_STILL_RUNNING = "The operation is still running. Call files_show_work to get its result."
 _CONFIRM = "Omit to see the plan. Then repeat the call with the confirm value from the response."
 
 
@@ -53,8 +53,10 @@ class Tool:
         for name, part in self.operation.parts.items():
             if is_body(part.annotation):
                 body = part.annotation.model_fields.items()
-                fields |= {n: (field.annotation, field) for n, field in body if n not in _PLANNING}
-                if _ROWS in sent_files(part.annotation):
+                fields |= {
+                    n: (field.annotation, field) for n, field in body if n not in _PLAN_FIELDS
+                }
+                if _ROWS in file_fields(part.annotation):
                     is_needed = part.annotation.model_fields[_ROWS].is_required()
                     fields[_ROWS] = (list[dict[str, Any]] | str | None, ... if is_needed else None)
             else:
@@ -69,22 +71,22 @@ class Tool:
 
     def answer(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation, or returns a plan if the call is an unconfirmed change."""
-        nested = self._nested(checked(self.arguments, arguments))
+        nested = self._nest_arguments(validate_body(self.arguments, arguments))
         if not self.operation.changes:
-            return self._done(run, nested)
+            return self._execute(run, nested)
         request = {name: value for name, value in arguments.items() if name != "confirm"}
         text = json.dumps([self.name, request], sort_keys=True)
         digest = hashlib.sha256(text.encode()).hexdigest()[:12]
         confirmed, _, position = str(arguments.get("confirm", "")).partition("-")
         if confirmed == digest:
-            return self._done(run, self._confirmed(nested, position))
+            return self._execute(run, self._confirm_arguments(nested, position))
         plan = self._plan(run, nested)
         confirm = f"{digest}-{plan['position']}" if "position" in plan else digest
         return UnconfirmedToolCall(
             done=False, change=self.about, request=request, plan=plan, confirm=confirm
         )
 
-    def _done(self, run: Run, arguments: Mapping[str, Any]) -> Any:
+    def _execute(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """Runs the operation, uploading inline rows and previewing any output rows."""
         body = arguments.get("request")
         if isinstance(body, dict) and _ROWS in self._files and body.get(_ROWS) is not None:
@@ -92,21 +94,21 @@ class Tool:
             if isinstance(file, list):
                 upload: UploadedFile = run(files_and_work.send_rows, request={_ROWS: file})
                 file = upload["file"]
-            is_single_file = not self.operation.reads_many(_ROWS)
+            is_single_file = not self.operation.accepts_many_files(_ROWS)
             arguments = {
                 **arguments,
                 "request": {**body, _ROWS: file if is_single_file else [file]},
             }
         result = run(self.operation, **arguments)
-        if not self.operation.takes_long:
+        if not self.operation.is_long_running:
             return result
         started: StartedWork = result
         state: WorkState
-        deadline = monotonic() + _PATIENCE_S
+        deadline = monotonic() + _TIMEOUT_S
         while not (state := run(files_and_work.show_work, work=started["work"]))["ended"]:
             if monotonic() >= deadline:
                 return RunningToolCall(
-                    work=started["work"], progress=state["progress"], next=_LATER
+                    work=started["work"], progress=state["progress"], next=_STILL_RUNNING
                 )
             sleep(_POLL_S)
         if "type" in self.operation.fields:
@@ -118,14 +120,14 @@ class Tool:
     def _files(self) -> set[str]:
         """The fields of the request that name files."""
         bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
-        return {name for body in bodies for name in sent_files(body)}
+        return {name for body in bodies for name in file_fields(body)}
 
     @property
     def about(self) -> str:
         """The tool's description, taken from the operation's docstring."""
         return inspect.getdoc(self.operation.function) or ""
 
-    def _nested(self, flat: BaseModel) -> dict[str, Any]:
+    def _nest_arguments(self, flat: BaseModel) -> dict[str, Any]:
         """Converts flat tool arguments to the operation's nested arguments."""
         return {
             name: flat.model_dump(
@@ -144,9 +146,9 @@ class Tool:
             wanted = {n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")}
             return dict(run(project_operations.plan, wanted=wanted))
         trial = self._with_body(arguments, "dry_run", True)
-        return {} if trial is None else {"trial": self._done(run, trial)}
+        return {} if trial is None else {"trial": self._execute(run, trial)}
 
-    def _confirmed(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
+    def _confirm_arguments(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
         """Returns the arguments that apply the plan, with a conflict check where supported."""
         if position.isdecimal():
             return self._with_body(arguments, "planned_at", int(position)) or arguments

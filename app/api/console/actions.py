@@ -10,9 +10,9 @@ from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from tondo.app.access.roles import Role
 from tondo.app.api.callers import Callers
-from tondo.app.api.console.rendering import HOME, go, page
-from tondo.app.api.console.sessions import COOKIE, Sessions, refuse_other_sites
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.console.rendering import CONSOLE_PATH, page, redirect_to
+from tondo.app.api.console.sessions import COOKIE, Sessions, check_same_origin
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.errors import TondoError
 from tondo.app.models import operations as model_operations
@@ -37,14 +37,14 @@ def sign_in_page(next: str = "") -> HTMLResponse:
 @routes.post("/sign-in")
 def sign_in(request: Request, form: Form) -> Response:
     """Opens a session with an API key."""
-    refuse_other_sites(request.method, request.headers)
+    check_same_origin(request.method, request.headers)
     callers: Callers = request.app.state.callers
     header, next_path = f"Bearer {form.get('key', '').strip()}", form.get("next", "")
     try:
         _ = callers.by_key(header) or callers.by_sign_on(header)
     except TondoError as error:
         return page("sign-in", None, 401, problem=error.what, next=next_path)
-    return _opened(request, header, next_path)
+    return _start_session(request, header, next_path)
 
 
 @routes.get("/enter")
@@ -54,39 +54,39 @@ def enter(request: Request, ticket: str = "") -> Response:
     if header is None:
         problem = "The link has expired or was already used. Run tondo console again."
         return page("sign-in", None, 401, problem=problem, next="")
-    return _opened(request, header)
+    return _start_session(request, header)
 
 
 @routes.post("/sign-out")
 def sign_out(request: Request) -> Response:
     """Ends the session."""
     _sessions(request).close(request.cookies.get(COOKIE, ""))
-    response = go("sign-in")
+    response = redirect_to("sign-in")
     response.delete_cookie(COOKIE, path="/api")
     return response
 
 
 @routes.add("POST", "/deployments/{deployment}", Role.OWNER)
-def order(platform: Installed, who: Caller, deployment: str, form: Form) -> RedirectResponse:
+def order(platform: PlatformDep, who: Caller, deployment: str, form: Form) -> RedirectResponse:
     """Pauses, resumes, promotes, aborts or undoes a rollout."""
     order = deployment_operations.Order.model_validate(form)
     deployment_operations.order_rollout(platform, who, deployment, order)
-    return go("deployments", deployment)
+    return redirect_to("deployments", deployment)
 
 
 @routes.add("POST", "/models/{reference}", Role.OWNER)
-def promote(platform: Installed, reference: str, form: Form) -> RedirectResponse:
+def promote(platform: PlatformDep, reference: str, form: Form) -> RedirectResponse:
     """Promotes a model version to champion."""
     version = model_operations.show(platform, reference)
     move = model_operations.Move(version=version["version"], reason=form.get("reason", ""))
     model_operations.promote(platform, version["family"], "champion", move)
-    return go("models", reference)
+    return redirect_to("models", reference)
 
 
-def _opened(request: Request, header: str, next_path: str = "") -> RedirectResponse:
+def _start_session(request: Request, header: str, next_path: str = "") -> RedirectResponse:
     """Opens a session and redirects to the page that was originally requested."""
-    is_page = next_path.startswith(f"{HOME}/") and ".." not in next_path
-    response = RedirectResponse(next_path, 303) if is_page else go()
+    is_page = next_path.startswith(f"{CONSOLE_PATH}/") and ".." not in next_path
+    response = RedirectResponse(next_path, 303) if is_page else redirect_to()
     is_https = "https" in (request.url.scheme, request.headers.get("x-forwarded-proto"))
     session = _sessions(request).open(header)
     response.set_cookie(COOKIE, session, path="/api", httponly=True, secure=is_https)

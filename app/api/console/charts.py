@@ -7,18 +7,18 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from tondo.app.api.recent_metrics import Labels, Line
+from tondo.app.api.recent_metrics import Labels, MetricLine
 from tondo.app.diagnostics.service.dashboards import MetricDescription
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.app.slo.service.ledger import SPAN
 from tondo.features.durations import MINUTE
-from tondo.training.evaluation_page.charts import Axis, Chart, Series, axis_of
+from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
 
-COLOURS = ("model", "second", "third", "fourth", "fifth", "sixth")
+LINE_COLORS = ("model", "second", "third", "fourth", "fifth", "sixth")
 """The CSS classes for chart lines, in order of use."""
-_STEPS = (1, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 10080, 43200)
+_TICK_STEPS_MINUTES = (1, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 10080, 43200)
 _DAY = 1440
-_LONGEST = 40
+_MAX_LABEL_LENGTH = 40
 _TICKS = 5
 
 
@@ -29,7 +29,9 @@ class TimeAxis(Axis):
     def ticks(self) -> list[float]:
         """Returns evenly spaced ticks at round times."""
         rough = (self.high - self.low) / _TICKS
-        step = next((each for each in _STEPS if each >= rough), _STEPS[-1])
+        step = next(
+            (each for each in _TICK_STEPS_MINUTES if each >= rough), _TICK_STEPS_MINUTES[-1]
+        )
         first = -int(-self.low // step)
         return [float(k * step) for k in range(first, int(self.high // step) + 1)]
 
@@ -39,73 +41,76 @@ class TimeAxis(Axis):
         return f"{at:%H:%M}" if self.high - self.low <= 2 * _DAY else f"{at:%b} {at.day}"
 
 
-def over_time(
-    title: str, unit: str, lines: Iterable[Line], *, is_share: bool = False
+def time_chart(
+    title: str, unit: str, lines: Iterable[MetricLine], *, is_share: bool = False
 ) -> Chart | None:
     """Builds a time series chart of the highest lines, or None if no line has two points."""
     plot_lines = [line for line in lines if len(line.points) > 1]
     if not plot_lines:
         return None
-    if len(plot_lines) > len(COLOURS):
+    if len(plot_lines) > len(LINE_COLORS):
         plot_lines = sorted(plot_lines, key=lambda line: -max(y for _, y in line.points))[
-            : len(COLOURS)
+            : len(LINE_COLORS)
         ]
     all_series = [
         Series(
-            " ".join(map(_brief, line.labels)) or "all",
+            " ".join(map(_shorten_label, line.labels)) or "all",
             [(at / MINUTE, y) for at, y in line.points],
             color,
         )
-        for line, color in zip(plot_lines, COLOURS, strict=False)
+        for line, color in zip(plot_lines, LINE_COLORS, strict=False)
     ]
     times = [x for series in all_series for x, _ in series.points]
     highest = max(y for series in all_series for _, y in series.points)
     x_axis = TimeAxis("", min(times), max(times))
-    y_axis = axis_of(unit, [0.0, highest or 1.0], is_share=is_share)
+    y_axis = fit_axis(unit, [0.0, highest or 1.0], is_share=is_share)
     return Chart(title, x_axis, y_axis, all_series)
 
 
-def merged(lines: Iterable[Line], name: Callable[[Labels], str]) -> list[Line]:
+def merge_lines(lines: Iterable[MetricLine], name: Callable[[Labels], str]) -> list[MetricLine]:
     """Sums the lines that ``name`` maps to the same label."""
     totals: defaultdict[str, defaultdict[int, float]] = defaultdict(lambda: defaultdict(float))
     for line in lines:
         for at, value in line.points:
             totals[name(line.labels)][at] += value
-    return [Line((each,), tuple(sorted(points.items()))) for each, points in sorted(totals.items())]
+    return [
+        MetricLine((each,), tuple(sorted(points.items())))
+        for each, points in sorted(totals.items())
+    ]
 
 
-def levels(history: Sequence[tuple[int, Counts]], now: int) -> list[Chart]:
+def slo_charts(history: Sequence[tuple[int, Counts]], now: int) -> list[Chart]:
     """Charts a model's request rate and the fractions of failed and late requests."""
     history = [(at, each) for at, each in history if at + SPAN <= now]
     rates = [(at, each.requests / (SPAN / MINUTE)) for at, each in history]
     failed = [(at, each.failed / max(1, each.requests)) for at, each in history]
     late = [(at, each.late / max(1, each.answered)) for at, each in history]
-    fractions = [Line(("late",), tuple(late)), Line(("failed",), tuple(failed))]
+    fractions = [MetricLine(("late",), tuple(late)), MetricLine(("failed",), tuple(failed))]
     charts = [
-        over_time("Requests", "per minute", [Line(("requests",), tuple(rates))]),
-        over_time("Failed or late", "of all requests", fractions, is_share=True),
+        time_chart("Requests", "per minute", [MetricLine(("requests",), tuple(rates))]),
+        time_chart("Failed or late", "of all requests", fractions, is_share=True),
     ]
     return [chart for chart in charts if chart is not None]
 
 
 def panels(
-    metrics: Mapping[str, MetricDescription], lines: Mapping[str, Sequence[Line]]
+    metrics: Mapping[str, MetricDescription], lines: Mapping[str, Sequence[MetricLine]]
 ) -> Iterator[Chart]:
     """Yields a chart for each metric that has data."""
     for name, metric in metrics.items():
         unit, scale = _UNITS.get(metric["unit"], (metric["unit"], 1.0))
-        chart = over_time(metric["says"], unit, [_scaled(line, scale) for line in lines[name]])
+        chart = time_chart(metric["says"], unit, [_scale_line(line, scale) for line in lines[name]])
         if chart is not None:
             yield chart
 
 
-def _scaled(line: Line, scale: float) -> Line:
-    return Line(line.labels, tuple((at, value * scale) for at, value in line.points))
+def _scale_line(line: MetricLine, scale: float) -> MetricLine:
+    return MetricLine(line.labels, tuple((at, value * scale) for at, value in line.points))
 
 
-def _brief(label: str) -> str:
+def _shorten_label(label: str) -> str:
     """Truncates a long label, which is usually an id, to its first eight characters."""
-    return label if len(label) <= _LONGEST else label[:8]
+    return label if len(label) <= _MAX_LABEL_LENGTH else label[:8]
 
 
 _UNITS = {

@@ -19,19 +19,19 @@ def console(
     ] = False,
 ) -> None:
     """Open the web console in a browser and sign in."""
-    url = _address()
+    url = _sign_in_url()
     say(url)
     if not no_browser:
         typer.launch(url)
 
 
-def _address() -> str:
+def _sign_in_url() -> str:
     """Returns a sign-in URL for the current user, valid for one minute."""
     from tondo.app.client.opening import connect
     from tondo.app.errors import Unavailable
-    from tondo.app.installation.settings import elsewhere
+    from tondo.app.installation.settings import remote_endpoint
 
-    connection = elsewhere()
+    connection = remote_endpoint()
     if connection is None:
         cluster, key = platform().cluster(), platform().home.operator_key
         if cluster is None or platform().settings.http.api == "off":

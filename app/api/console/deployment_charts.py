@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from tondo.app.alerts.service.book import AlertBook
-from tondo.app.api.console.charts import levels, over_time
-from tondo.app.api.recent_metrics import Line
+from tondo.app.alerts.service.book import AlertStore
+from tondo.app.api.console.charts import slo_charts, time_chart
+from tondo.app.api.recent_metrics import MetricLine
 from tondo.app.catalog.results import ResourceEvent
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE, Catalog
@@ -17,20 +17,24 @@ from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.monitoring.service.acting import results
-from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
-from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.times import read_moment
+from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedger
+from tondo.app.slo.service.ledger import SloLedger
+from tondo.app.times import parse_time
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.system.clock import Clock
-from tondo.serving.monitoring.input_counts import counted_histogram, histogram_in, score_name
+from tondo.serving.monitoring.input_counts import (
+    histogram_from_counts,
+    reference_histogram,
+    score_name,
+)
 from tondo.training.evaluation_page.charts import Chart, Mark
 from tondo.training.package import Bins, load_package
 
-_SHOWN, _CHECKED = DAY, 30 * DAY
+_REQUEST_WINDOW, _DRIFT_WINDOW = DAY, 30 * DAY
 """The time ranges of the request charts and the drift chart."""
 
 
-def course_of(
+def build_deployment_charts(
     platform: Platform,
     name: str,
     spec: DeploymentSpec,
@@ -39,16 +43,18 @@ def course_of(
 ) -> list[Chart]:
     """Builds the charts for a deployment that recently served ``versions``."""
     now = platform.clock.now()
-    requests = LevelLedger(platform.home.levels).course(spec.served_as, now - _SHOWN)
+    requests = SloLedger(platform.home.levels).course(spec.served_as, now - _REQUEST_WINDOW)
     with platform.catalog() as catalog:
         monitors = _monitors(catalog, spec.family)
     charts = [
-        *levels(requests, now),
-        over_time("Scores", "median", _scores(platform, spec.family, versions, now - _SHOWN)),
-        over_time(
+        *slo_charts(requests, now),
+        time_chart(
+            "Scores", "median", _scores(platform, spec.family, versions, now - _REQUEST_WINDOW)
+        ),
+        time_chart(
             "Drift",
             "of all columns",
-            [_drift(platform.home, monitor, now - _CHECKED) for monitor in monitors],
+            [_drift(platform.home, monitor, now - _DRIFT_WINDOW) for monitor in monitors],
             is_share=True,
         ),
     ]
@@ -63,7 +69,9 @@ def median_of(bins: Bins, counts: Sequence[int]) -> float:
     return float(np.interp(sum(counts) / 2, below, bins.edges))
 
 
-def _scores(platform: Platform, family: str, versions: Iterable[int], since: int) -> Iterator[Line]:
+def _scores(
+    platform: Platform, family: str, versions: Iterable[int], since: int
+) -> Iterator[MetricLine]:
     """Yields each version's median score over time, one line per model output."""
     ledger = InputLedger(platform.home.inputs)
     with platform.gallery() as gallery:
@@ -77,13 +85,17 @@ def _scores(platform: Platform, family: str, versions: Iterable[int], since: int
         for part, baseline in bins.items():
             if baseline.edges:
                 medians = tuple(_medians(spans, score_name(part), baseline))
-                yield Line((f"version {number}", part), medians)
+                yield MetricLine((f"version {number}", part), medians)
 
 
-def _medians(spans: Sequence[Seen], name: str, baseline: Bins) -> Iterator[tuple[int, float]]:
+def _medians(
+    spans: Sequence[InputHistograms], name: str, baseline: Bins
+) -> Iterator[tuple[int, float]]:
     for span in spans:
         if name in span.counts:
-            counts = counted_histogram(histogram_in(baseline), span.counts[name].tolist()).counts
+            counts = histogram_from_counts(
+                reference_histogram(baseline), span.counts[name].tolist()
+            ).counts
             if any(counts):
                 yield span.start, median_of(baseline, counts)
 
@@ -93,21 +105,21 @@ def _monitors(catalog: Catalog, family: str) -> list[str]:
     return [each.name for each in monitors if each.spec["family"] == family]
 
 
-def _drift(home: Home, monitor: str, since: int) -> Line:
+def _drift(home: Home, monitor: str, since: int) -> MetricLine:
     """Returns the fraction of columns that drifted in each check."""
-    checks = ((read_moment(each["until"]), each) for each in results(home, monitor))
+    checks = ((parse_time(each["until"]), each) for each in results(home, monitor))
     points = ((at, len(each["drifted"]) / max(1, each["compared"])) for at, each in checks)
-    return Line((monitor,), tuple(point for point in points if point[0] >= since))
+    return MetricLine((monitor,), tuple(point for point in points if point[0] >= since))
 
 
 def _rollouts(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
     for event in events:
         if event["action"] == PHASE:
-            yield Mark(read_moment(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")
+            yield Mark(parse_time(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")
 
 
 def _alerts(home: Home, clock: Clock, addresses: set[str]) -> Iterator[Mark]:
-    alerts, _ = AlertBook(home.alerts).read(clock.now())
+    alerts, _ = AlertStore(home.alerts).read(clock.now())
     for alert in alerts:
         if alert.resource in addresses:
             yield Mark(alert.since / MINUTE, alert.text, "alert")

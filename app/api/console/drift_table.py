@@ -8,7 +8,7 @@ from typing_extensions import TypedDict
 
 from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck
 
-_CHECKS = 30
+_MAX_CHECKS = 30
 """The number of checks that fit side by side."""
 
 
@@ -47,11 +47,11 @@ class DriftTable(TypedDict):
     segment: str
 
 
-def course_of(results: Sequence[DriftCheck]) -> list[DriftCount]:
+def drift_counts(results: Sequence[DriftCheck]) -> list[DriftCount]:
     """Returns the numbers of drifted and compared columns in each recent check."""
     return [
         {"until": each["until"], "drifted": len(each["drifted"]), "compared": each["compared"]}
-        for each in results[-_CHECKS:]
+        for each in results[-_MAX_CHECKS:]
     ]
 
 
@@ -62,7 +62,7 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
     """
     if not results:
         return {"latest": None, "rows": [], "segments": [], "segment": ""}
-    latest, recent = results[-1], results[-_CHECKS:]
+    latest, recent = results[-1], results[-_MAX_CHECKS:]
     earlier: dict[tuple[str, int], ColumnDrift] = {
         (column["column"], number): column
         for number, result in enumerate(recent)

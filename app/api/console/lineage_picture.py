@@ -8,15 +8,15 @@ from dataclasses import dataclass
 
 from tondo.app.discovery.results import LineageGraph, LineageLink, LineageNode
 
-_WIDE, _GAP, _HIGH, _MARGIN = 140, 24, 44, 24
+_WIDTH, _GAP, _HEIGHT, _MARGIN = 140, 24, 44, 24
 """The column width, column gap, row height and title height, in pixels."""
-_MOST = 40
+_MAX_ROWS = 40
 """The maximum number of nodes drawn in a column."""
 _SWEEPS = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Box:
+class NodeBox:
     """A positioned node; ``x`` is its left edge and ``y`` its vertical center."""
 
     thing: str
@@ -37,45 +37,45 @@ class Box:
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class LineageLayout:
     """A graph's boxes and edges. ``left_out`` counts the nodes that did not fit."""
 
     width: int
     height: int
-    boxes: Sequence[Box]
+    boxes: Sequence[NodeBox]
     lines: Sequence[str]
     left_out: int
 
-    box_width = _WIDE
+    box_width = _WIDTH
 
 
-def picture_of(graph: LineageGraph) -> Picture:
+def layout_lineage(graph: LineageGraph) -> LineageLayout:
     """Lays out a graph with connected nodes side by side, to reduce edge crossings."""
     columns: defaultdict[int, list[LineageNode]] = defaultdict(list)
     for node in graph["things"]:
         columns[node["depth"]].append(node)
     order = [columns[depth] for depth in sorted(columns)]
     _untangle(order, graph["links"])
-    rows = min(max(map(len, order)), _MOST)
+    rows = min(max(map(len, order)), _MAX_ROWS)
     boxes = {
-        node["thing"]: Box(
+        node["thing"]: NodeBox(
             node["thing"],
             node["kind"],
             node["name"],
-            number * (_WIDE + _GAP),
-            _MARGIN + round((row + (rows - min(len(column), _MOST)) / 2 + 0.5) * _HIGH),
+            number * (_WIDTH + _GAP),
+            _MARGIN + round((row + (rows - min(len(column), _MAX_ROWS)) / 2 + 0.5) * _HEIGHT),
         )
         for number, column in enumerate(order)
-        for row, node in enumerate(column[:_MOST])
+        for row, node in enumerate(column[:_MAX_ROWS])
     }
     lines = [
-        _line(boxes[link["from"]], boxes[link["to"]])
+        _edge_path(boxes[link["from"]], boxes[link["to"]])
         for link in graph["links"]
         if link["from"] in boxes and link["to"] in boxes
     ]
-    width = len(order) * (_WIDE + _GAP) - _GAP
+    width = len(order) * (_WIDTH + _GAP) - _GAP
     left_out = len(graph["things"]) - len(boxes)
-    return Picture(width, _MARGIN + rows * _HIGH, tuple(boxes.values()), lines, left_out)
+    return LineageLayout(width, _MARGIN + rows * _HEIGHT, tuple(boxes.values()), lines, left_out)
 
 
 def _untangle(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]) -> None:
@@ -93,16 +93,19 @@ def _untangle(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]
                 for row, node in enumerate(other)
             }
             column.sort(
-                key=lambda node: (_mean(neighbors[node["thing"]], positions), node["thing"])
+                key=lambda node: (
+                    _mean_position(neighbors[node["thing"]], positions),
+                    node["thing"],
+                )
             )
 
 
-def _mean(nodes: Sequence[str], positions: Mapping[str, float]) -> float:
+def _mean_position(nodes: Sequence[str], positions: Mapping[str, float]) -> float:
     values = [positions[each] for each in nodes if each in positions]
     return round(sum(values) / len(values), 6) if values else 0.5
 
 
-def _line(start: Box, end: Box) -> str:
-    left, right = start.x + _WIDE, end.x
+def _edge_path(start: NodeBox, end: NodeBox) -> str:
+    left, right = start.x + _WIDTH, end.x
     middle = (left + right) // 2
     return f"M{left} {start.y}C{middle} {start.y} {middle} {end.y} {right} {end.y}"

@@ -7,14 +7,14 @@ from fastapi.responses import HTMLResponse
 from typing_extensions import TypedDict
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.api.console.charts import over_time, panels
-from tondo.app.api.console.drift_table import course_of, drift_table
-from tondo.app.api.console.lineage_picture import picture_of
+from tondo.app.api.console.charts import panels, time_chart
+from tondo.app.api.console.drift_table import drift_counts, drift_table
+from tondo.app.api.console.lineage_picture import layout_lineage
 from tondo.app.api.console.rendering import page
-from tondo.app.api.listing import page_of
+from tondo.app.api.listing import list_resource_page
 from tondo.app.api.project_metrics import visible_lines
-from tondo.app.api.recent_metrics import Line, RecentMetrics
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.catalog.documents import document_of
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.discovery import routes as discovery_routes
@@ -30,7 +30,7 @@ from tondo.app.streams.results import StreamedSource
 from tondo.training.evaluation_page.charts import Chart
 
 routes = Routes("Console")
-_PAGE = 50
+_PAGE_SIZE = 50
 _LLM = "GenAI Gateway"
 _LAG, _BACKLOG = "tondo_stream_lag_seconds", "tondo_stream_backlog_events"
 
@@ -42,27 +42,31 @@ class _StreamSummary(TypedDict):
 
 
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def metrics(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
+def metrics(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the platform's recent metrics."""
-    groups = {name: charts_of(request, platform, name, who) for name in known_metrics()}
+    groups = {name: metric_charts(request, platform, name, who) for name in known_metrics()}
     return page("metrics", who, groups={name: charts for name, charts in groups.items() if charts})
 
 
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def streams(platform: Installed, who: Caller) -> HTMLResponse:
+def streams(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the status of every stream."""
-    rows = [{**each, **_together(each)} for each in stream_routes.list_streams(platform, who)]
+    rows = [
+        {**each, **_summarize_stream(each)} for each in stream_routes.list_streams(platform, who)
+    ]
     return page("streams", who, rows=rows)
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER, response_class=HTMLResponse)
-def stream(request: Request, platform: Installed, who: Caller, source: str) -> HTMLResponse:
+def stream(request: Request, platform: PlatformDep, who: Caller, source: str) -> HTMLResponse:
     """Renders a stream's partitions and dead letters."""
     status = stream_routes.stream(platform, source)
     recent: RecentMetrics = request.app.state.metrics
     candidates = [
-        over_time(
-            title, unit, _of_stream(recent.lines(name, platform.clock.now()), status["stream"])
+        time_chart(
+            title,
+            unit,
+            _partition_lines(recent.lines(name, platform.clock.now()), status["stream"]),
         )
         for name, title, unit in (
             (_LAG, "Ingestion lag", "seconds"),
@@ -70,17 +74,17 @@ def stream(request: Request, platform: Installed, who: Caller, source: str) -> H
         )
     ]
     charts = [chart for chart in candidates if chart is not None]
-    return page("stream", who, **status, **_together(status), charts=charts)
+    return page("stream", who, **status, **_summarize_stream(status), charts=charts)
 
 
 @routes.add("GET", "/drift", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def drift(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
+def drift(platform: PlatformDep, who: Caller, after: str = "") -> HTMLResponse:
     """Renders the monitors with their latest results."""
-    stored, cursor = page_of(platform, who, "Monitor", limit=_PAGE, after=after)
+    stored, cursor = list_resource_page(platform, who, "Monitor", limit=_PAGE_SIZE, after=after)
     rows = [
         {
             **document,
-            "course": course_of(monitoring_routes.drift(platform, document["metadata"]["name"])),
+            "course": drift_counts(monitoring_routes.drift(platform, document["metadata"]["name"])),
         }
         for document in map(document_of, stored)
     ]
@@ -88,7 +92,7 @@ def drift(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
 
 
 @routes.add("GET", "/drift/{monitor}", Role.VIEWER, response_class=HTMLResponse)
-def monitor(platform: Installed, who: Caller, monitor: str, segment: str = "") -> HTMLResponse:
+def monitor(platform: PlatformDep, who: Caller, monitor: str, segment: str = "") -> HTMLResponse:
     """Renders a monitor's feature and score drift, by segment and over time."""
     with platform.catalog() as catalog:
         document = document_of(catalog.get("Monitor", monitor))
@@ -97,9 +101,9 @@ def monitor(platform: Installed, who: Caller, monitor: str, segment: str = "") -
 
 
 @routes.add("GET", "/llm", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
+def llm(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the gateway's budgets, responses, latencies and policy findings."""
-    config, charts = LlmHome.of(platform).config, charts_of(request, platform, _LLM, who)
+    config, charts = LlmHome.of(platform).config, metric_charts(request, platform, _LLM, who)
     if not config.exists():
         return page("llm", who, models=[])
     from tondo.app.llm.service.assembly import describe, load_config  # needs the extra llm
@@ -113,13 +117,13 @@ def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def erasures(platform: Installed, who: Caller) -> HTMLResponse:
+def erasures(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders all erasures, newest first."""
     return page("erasures", who, rows=erasure_routes.erasures(platform, who))
 
 
 @routes.add("GET", "/erasures/{erasure}", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
+def proof(platform: PlatformDep, who: Caller, erasure: str) -> HTMLResponse:
     """Renders an erasure's proof."""
     for record in erasure_routes.erasures(platform, who):
         if record["erasure"] == erasure:
@@ -128,13 +132,13 @@ def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
 
 
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def lineage(platform: Installed, who: Caller, of: str) -> HTMLResponse:
+def lineage(platform: PlatformDep, who: Caller, of: str) -> HTMLResponse:
     """Renders a node's upstream and downstream lineage."""
     graph = discovery_routes.lineage(platform, who, of)
-    return page("lineage", who, **graph, picture=picture_of(graph))
+    return page("lineage", who, **graph, picture=layout_lineage(graph))
 
 
-def charts_of(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
+def metric_charts(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
     """Builds the charts for a metric group."""
     recent: RecentMetrics = request.app.state.metrics
     by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
@@ -143,7 +147,7 @@ def charts_of(request: Request, platform: Platform, group: str, who: Identity) -
     return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))
 
 
-def _together(stream: StreamedSource) -> _StreamSummary:
+def _summarize_stream(stream: StreamedSource) -> _StreamSummary:
     """Summarizes a stream's partitions: worst phase, total backlog and highest lag."""
     states = [each["state"] for each in stream["partitions"]]
     live_states = [state for state in states if state is not None]
@@ -160,7 +164,7 @@ def _together(stream: StreamedSource) -> _StreamSummary:
     }
 
 
-def _of_stream(lines: list[Line], stream: str) -> list[Line]:
+def _partition_lines(lines: list[MetricLine], stream: str) -> list[MetricLine]:
     """Returns one stream's lines, labeled by partition."""
     matches = (line for line in lines if line.labels[0] == stream)
-    return [Line((f"partition {line.labels[1]}",), line.points) for line in matches]
+    return [MetricLine((f"partition {line.labels[1]}",), line.points) for line in matches]

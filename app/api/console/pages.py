@@ -11,15 +11,15 @@ from fastapi import Query, Request
 from fastapi.responses import FileResponse, HTMLResponse
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.api.console.charts import merged, over_time
-from tondo.app.api.console.deployment_charts import course_of
-from tondo.app.api.console.lineage_picture import picture_of
-from tondo.app.api.console.rendering import HERE, page
-from tondo.app.api.listing import page_of
+from tondo.app.api.console.charts import merge_lines, time_chart
+from tondo.app.api.console.deployment_charts import build_deployment_charts
+from tondo.app.api.console.lineage_picture import layout_lineage
+from tondo.app.api.console.rendering import TEMPLATE_DIR, page
+from tondo.app.api.listing import list_resource_page
 from tondo.app.api.recent_metrics import RecentMetrics
-from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.api.routing import Caller, PlatformDep, Routes
 from tondo.app.audit.results import ProjectAuditEntry
-from tondo.app.audit.service.log import latest
+from tondo.app.audit.service.log import latest_changes
 from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.history import history_of
@@ -28,8 +28,12 @@ from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.deployments.policy.serving_health import with_unhealthy
-from tondo.app.diagnostics.operations.overview import needed
-from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, unhealthy
+from tondo.app.diagnostics.operations.overview import attention_items
+from tondo.app.diagnostics.service.service_levels import (
+    ModelLevels,
+    measure_models,
+    unhealthy_deployments,
+)
 from tondo.app.discovery import operations as discovery_operations
 from tondo.app.discovery import routes as discovery_routes
 from tondo.app.errors import BadInput, NotFound, TondoError
@@ -38,15 +42,19 @@ from tondo.app.experiments.service.page import report_page
 from tondo.app.installation.compose import Platform
 from tondo.app.models import operations as model_operations
 from tondo.app.models.results import ModelRecord, ModelSearchHit, ModelSources
-from tondo.app.models.service.versions import on_record
+from tondo.app.models.service.versions import model_record
 from tondo.app.monitoring import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import seen
-from tondo.app.operations.project_lookup import families_in, family_home, homes_in
-from tondo.app.resources.operations import own_events
+from tondo.app.operations.permissions import require_visible
+from tondo.app.operations.project_lookup import (
+    family_project,
+    projects_by_family,
+    subject_project_lookup,
+)
+from tondo.app.resources.operations import visible_events
 from tondo.app.runs.operations import list_runs
 from tondo.app.slo.policy.service_levels import RECENT, percent
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.results import DeadLetterReason
 from tondo.app.streams.service.overview import dead_letters
 from tondo.features.definitions.sources import Source
@@ -55,48 +63,50 @@ from tondo.training.evaluation_page.charts import Chart
 from tondo.training.splits import ENDS
 
 routes = Routes("Console")
-_PAGE = 50
-_EVENTS = 100
-_WORST = 10
-_MODELS = 10
-_CHARTS = 3
+_PAGE_SIZE = 50
+_MAX_EVENTS = 100
+_MAX_SLO_ROWS = 10
+_MAX_MODELS = 10
+_MAX_CHARTS = 3
 """The number of charts that fit in a row. The degradation chart appears only after a failure."""
-_AUTOMATIC = ("Experiment", "Monitor", "Rule", "Schedule")
+_AUTOMATION_KINDS = ("Experiment", "Monitor", "Rule", "Schedule")
 _ORDERS = ("pause", "resume", "promote", "abort", "undo")
 
 
 @routes.add("GET", "", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def home(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
+def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the home page: open issues, SLOs and recent changes."""
     can_view = cache(partial(who.may, Role.VIEWER))  # called for thousands of deployments
-    levels = [each for each in measured(platform) if can_view(each.deployment.project)]
+    levels = [each for each in measure_models(platform) if can_view(each.deployment.project)]
     troubled = (each.data() for each in levels if each.health.state != "ok")
     return page(
         "home",
         who,
-        needed=with_unhealthy(needed(platform, who), troubled),
+        needed=with_unhealthy(attention_items(platform, who), troubled),
         share=percent,
-        levels=[each.data() for each in nsmallest(_WORST, levels, key=_strain)],
+        levels=[each.data() for each in nsmallest(_MAX_SLO_ROWS, levels, key=_urgency_key)],
         total=len(levels),
         requests=sum(each.hour.counts.requests for each in levels),
-        charts=_answers(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
+        charts=_traffic_charts(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
         changes=_changes(platform, who, 10),
     )
 
 
 @routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def changes(platform: Installed, who: Caller) -> HTMLResponse:
+def changes(platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders recent changes, newest first."""
-    return page("changes", who, changes=_changes(platform, who, _EVENTS))
+    return page("changes", who, changes=_changes(platform, who, _MAX_EVENTS))
 
 
 @routes.add("GET", "/deployments", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def deployments(platform: Installed, who: Caller, find: str = "", after: str = "") -> HTMLResponse:
+def deployments(
+    platform: PlatformDep, who: Caller, find: str = "", after: str = ""
+) -> HTMLResponse:
     """Renders the deployments with their states."""
-    stored, cursor = page_of(
-        platform, who, "Deployment", limit=_PAGE, after=after, named=find.strip()
+    stored, cursor = list_resource_page(
+        platform, who, "Deployment", limit=_PAGE_SIZE, after=after, named=find.strip()
     )
-    health = unhealthy(platform, [entry.resource for entry in stored])
+    health = unhealthy_deployments(platform, [entry.resource for entry in stored])
     rows = [
         {
             "name": entry.resource.name,
@@ -112,45 +122,45 @@ def deployments(platform: Installed, who: Caller, find: str = "", after: str = "
 
 
 @routes.add("GET", "/deployments/{deployment}", Role.VIEWER, response_class=HTMLResponse)
-def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLResponse:
+def deployment(platform: PlatformDep, who: Caller, deployment: str) -> HTMLResponse:
     """Renders a deployment's rollout, actions and history."""
     with platform.catalog() as catalog:
         stored = catalog.get("Deployment", deployment)
-        events = own_events(who, history_of(catalog, "Deployment", deployment))
+        events = visible_events(who, history_of(catalog, "Deployment", deployment))
     spec, name = DeploymentSpec.model_validate(stored.resource.spec), stored.resource.name
     rollout = deployment_operations.rollout(platform, who, deployment)
     versions = {each for each in (rollout["current"], rollout["candidate"]) if each is not None}
     return page(
         "deployment",
         who,
-        charts=course_of(platform, name, spec, versions, events),
+        charts=build_deployment_charts(platform, name, spec, versions, events),
         **rollout,
-        health=unhealthy(platform, [stored.resource]).get(name),
+        health=unhealthy_deployments(platform, [stored.resource]).get(name),
         family=spec.family,
         project=stored.resource.project,
         orders=_ORDERS,
-        events=events[: -_EVENTS - 1 : -1],
+        events=events[: -_MAX_EVENTS - 1 : -1],
     )
 
 
 @routes.add("GET", "/models", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def models(platform: Installed, who: Caller, find: str = "", after: str = "") -> HTMLResponse:
+def models(platform: PlatformDep, who: Caller, find: str = "", after: str = "") -> HTMLResponse:
     """Renders the model versions that match conditions such as ``auc>0.7``."""
     rows, problem = list[ModelSearchHit](), ""
     try:
-        rows = model_operations.search(platform, who, find.split(), "", after, _PAGE + 1)
+        rows = model_operations.search(platform, who, find.split(), "", after, _PAGE_SIZE + 1)
     except (BadInput, NotFound) as error:
         problem = str(error.what)
-    rows, more = rows[:_PAGE], rows[_PAGE:]
+    rows, more = rows[:_PAGE_SIZE], rows[_PAGE_SIZE:]
     cursor = f"{rows[-1]['family']}:{rows[-1]['version']}" if more else ""
     return page("models", who, rows=rows, find=find, problem=problem, next=cursor)
 
 
 @routes.add("GET", "/models/{reference}", Role.VIEWER, response_class=HTMLResponse)
-def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
+def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
     """Renders a model version's lineage, and its metrics next to the champion's."""
     with platform.gallery() as gallery:
-        version = on_record(gallery, find_version(gallery, reference))
+        version = model_record(gallery, find_version(gallery, reference))
     family, name = version["family"], f"{version['family']}:{version['version']}"
     against = "" if CHAMPION in version["aliases"] else _champion(platform, family)
     with platform.gallery() as gallery:
@@ -165,7 +175,7 @@ def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
         who,
         name=name,
         version=version,
-        project=family_home(platform, family),
+        project=family_project(platform, family),
         against=against,
         warning=warning,
         metrics=metrics,
@@ -177,14 +187,16 @@ def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
 
 @routes.add("GET", "/features", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def features(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     text: str = "",
     offset: Annotated[int, Query(ge=0, le=10**9)] = 0,
 ) -> HTMLResponse:
     """Renders the features that match the search terms."""
-    results = discovery_operations.search_features(platform, who, text, offset=offset, limit=_PAGE)
-    end = offset + _PAGE
+    results = discovery_operations.search_features(
+        platform, who, text, offset=offset, limit=_PAGE_SIZE
+    )
+    end = offset + _PAGE_SIZE
     next_offset = end if results["total"] > end else 0
     return page(
         "features",
@@ -197,7 +209,7 @@ def features(
 
 
 @routes.add("GET", "/features/{view}", Role.VIEWER, response_class=HTMLResponse)
-def feature(platform: Installed, who: Caller, view: str) -> HTMLResponse:
+def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
     """Renders a feature view's definitions, distributions, lineage and dependents."""
     description = discovery_routes.show_view(platform, who, view)
     statistics = description["statistics"]["features"] if "statistics" in description else []
@@ -209,12 +221,14 @@ def feature(platform: Installed, who: Caller, view: str) -> HTMLResponse:
         **{"statistics": None, "entity": None, **description},
         measured={each["feature"]: each for each in statistics},
         of=graph["of"],
-        reasons=_set_aside(platform, who, source["name"]) if isinstance(source, dict) else [],
-        picture=picture_of(graph),
+        reasons=_dead_letter_reasons(platform, who, source["name"])
+        if isinstance(source, dict)
+        else [],
+        picture=layout_lineage(graph),
     )
 
 
-def _set_aside(platform: Platform, who: Identity, source: str) -> list[DeadLetterReason]:
+def _dead_letter_reasons(platform: Platform, who: Identity, source: str) -> list[DeadLetterReason]:
     """Returns a source's dead letter reasons, if the caller has access to the source."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
@@ -227,18 +241,20 @@ def _set_aside(platform: Platform, who: Identity, source: str) -> list[DeadLette
 
 @routes.add("GET", "/runs", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def runs(
-    platform: Installed, who: Caller, offset: Annotated[int, Query(ge=0, le=10**9)] = 0
+    platform: PlatformDep, who: Caller, offset: Annotated[int, Query(ge=0, le=10**9)] = 0
 ) -> HTMLResponse:
     """Renders the training runs."""
-    end = offset + _PAGE
+    end = offset + _PAGE_SIZE
     rows = list_runs(platform, who, limit=end + 1)
     return page("runs", who, rows=rows[offset:end], next=end if len(rows) > end else 0)
 
 
 @routes.add("GET", "/automation", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
-def automation(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
+def automation(platform: PlatformDep, who: Caller, after: str = "") -> HTMLResponse:
     """Renders the monitors, rules, schedules and experiments."""
-    stored, cursor = page_of(platform, who, *_AUTOMATIC, limit=_PAGE, after=after)
+    stored, cursor = list_resource_page(
+        platform, who, *_AUTOMATION_KINDS, limit=_PAGE_SIZE, after=after
+    )
     rows = [
         {**each, "said": [c["message"] for c in each["status"]["conditions"] if c["message"]]}
         for each in map(document_of, stored)
@@ -247,14 +263,14 @@ def automation(platform: Installed, who: Caller, after: str = "") -> HTMLRespons
 
 
 @routes.add("GET", "/experiments/{experiment}", Role.VIEWER, response_class=HTMLResponse)
-def experiment(platform: Installed, experiment: str) -> HTMLResponse:
+def experiment(platform: PlatformDep, experiment: str) -> HTMLResponse:
     """Renders an experiment's report, with charts."""
     return HTMLResponse(report_page(experiment_operations.experiment_report(platform, experiment)))
 
 
 @routes.add("GET", "/predictions", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def prediction(
-    platform: Installed,
+    platform: PlatformDep,
     who: Caller,
     id: str = "",
     of: str = "",
@@ -266,11 +282,11 @@ def prediction(
     Without an id, lists recent requests to ``model``, which defaults to the busiest model.
     """
     if not id:
-        models = _asked(platform, who)
+        models = _busiest_families(platform, who)
         model = model or next(iter(models), "")
         if model:
-            seen(who, platform, {"family": model})
-        rows = monitoring_routes.latest_predictions(platform, model, _PAGE) if model else []
+            require_visible(who, platform, {"family": model})
+        rows = monitoring_routes.latest_predictions(platform, model, _PAGE_SIZE) if model else []
         return page("prediction", who, id="", models=models, model=model, rows=rows)
     id, record, explanation, problem, explain_error = id.strip(), None, None, "", ""
     try:
@@ -298,13 +314,13 @@ def prediction(
 @routes.get("/live.js", response_class=FileResponse)
 def script() -> FileResponse:
     """Serves the script that refreshes pages automatically."""
-    return FileResponse(HERE / "live.js", media_type="text/javascript")
+    return FileResponse(TEMPLATE_DIR / "live.js", media_type="text/javascript")
 
 
-def _asked(platform: Platform, who: Identity) -> list[str]:
+def _busiest_families(platform: Platform, who: Identity) -> list[str]:
     """Returns the model families visible to the caller, busiest in the last hour first."""
-    counts = LevelLedger(platform.home.levels).lately(RECENT, platform.clock.now())
-    projects, requests = families_in(platform), Counter[str]()
+    counts = SloLedger(platform.home.levels).recent_counts(RECENT, platform.clock.now())
+    projects, requests = projects_by_family(platform), Counter[str]()
     with platform.catalog() as catalog:
         for resource in catalog.resources("Deployment"):
             family, name = (
@@ -313,39 +329,39 @@ def _asked(platform: Platform, who: Identity) -> list[str]:
             )
             if who.may(Role.VIEWER, projects.get(family, EVERYWHERE)):
                 requests[family] += counts[name].requests if name in counts else 0
-    return [family for family, _ in requests.most_common(_MODELS)]
+    return [family for family, _ in requests.most_common(_MAX_MODELS)]
 
 
-def _answers(request: Request, clock: Clock) -> list[Chart]:
+def _traffic_charts(request: Request, clock: Clock) -> list[Chart]:
     """Builds the charts of recent traffic across the platform."""
     recent: RecentMetrics = request.app.state.metrics
     now = clock.now()
-    requests = merged(
+    requests = merge_lines(
         recent.lines("tondo_requests_total", now), lambda labels: f"{labels[-1][:1]}xx"
     )
-    degraded = merged(
+    degraded = merge_lines(
         recent.lines("tondo_degraded_total", now), lambda labels: f"level {labels[0]}"
     )
     charts = [
-        over_time("Requests, by status", "per second", requests),
-        over_time("Latency", "ms", recent.lines("tondo_request_latency_ms", now)),
-        over_time("Degraded responses", "per second", degraded),
-        over_time("Features read", "per second", recent.lines("tondo_feature_states_total", now)),
+        time_chart("Requests, by status", "per second", requests),
+        time_chart("Latency", "ms", recent.lines("tondo_request_latency_ms", now)),
+        time_chart("Degraded responses", "per second", degraded),
+        time_chart("Features read", "per second", recent.lines("tondo_feature_states_total", now)),
     ]
-    return [chart for chart in charts if chart is not None][:_CHARTS]
+    return [chart for chart in charts if chart is not None][:_MAX_CHARTS]
 
 
 def _changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
     """Returns recent changes visible to the caller, based on each change's project at the time."""
-    home, sees_all = homes_in(platform), who.may(Role.VIEWER, EVERYWHERE)
+    home, sees_all = subject_project_lookup(platform), who.may(Role.VIEWER, EVERYWHERE)
 
     def can_view(row: ProjectAuditEntry) -> bool:
         return sees_all or who.may(Role.VIEWER, row["project"] or home(row["subject"]))
 
-    return latest(platform, limit, can_view)
+    return latest_changes(platform, limit, can_view)
 
 
-def _strain(level: ModelLevels) -> tuple[bool, float, int]:
+def _urgency_key(level: ModelLevels) -> tuple[bool, float, int]:
     """Sorts failing deployments first, then by error budget, with low-traffic ones last."""
     left = level.budget_left
     return (

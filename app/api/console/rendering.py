@@ -11,8 +11,8 @@ from fastapi.responses import HTMLResponse, RedirectResponse
 from tondo.app.access.roles import Identity, Role
 from tondo.training.evaluation_page.rendering import template
 
-HOME = "/api/console"
-HERE = Path(__file__).parent
+CONSOLE_PATH = "/api/console"
+TEMPLATE_DIR = Path(__file__).parent
 _PAGES = {
     "": {"": "Home"},
     "Serving": {"deployments": "Deployments", "predictions": "Predictions", "metrics": "Metrics"},
@@ -27,7 +27,7 @@ _PAGES = {
     "Audit": {"changes": "Changes", "erasures": "Erasures"},
 }
 """The navigation menu: page titles by group and path."""
-_PARTS = {"home": "", "lineage": "features", "monitor": "drift", "proof": "erasures"}
+_PARENT_PAGES = {"home": "", "lineage": "features", "monitor": "drift", "proof": "erasures"}
 """The menu item to highlight for templates whose names don't match a page."""
 
 
@@ -35,29 +35,29 @@ def page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> 
     """Renders a console page. Templates can call ``may(role, project)`` to check permissions."""
     paths = {path for group in _PAGES.values() for path in group}
     context = {
-        "home": HOME,
+        "home": CONSOLE_PATH,
         "pages": _PAGES,
-        "active": _PARTS.get(name, name if name in paths else f"{name}s"),
+        "active": _PARENT_PAGES.get(name, name if name in paths else f"{name}s"),
         "is_live": name not in ("lineage", "prediction", "problem", "proof"),
         "who": None if who is None else who.name,
         "may": lambda role, project: who is not None and who.may(Role[role.upper()], project),
         **data,
     }
-    html = template(HERE / f"{name}.html").render(context)
-    return HTMLResponse(html, status, {"Cache-Control": "no-store", **_SAFE})
+    html = template(TEMPLATE_DIR / f"{name}.html").render(context)
+    return HTMLResponse(html, status, {"Cache-Control": "no-store", **_SECURITY_HEADERS})
 
 
 def link(*parts: str) -> str:
     """Returns the path of a console page."""
-    return "/".join([HOME, *(quote(part, safe="") for part in parts)])
+    return "/".join([CONSOLE_PATH, *(quote(part, safe="") for part in parts)])
 
 
-def go(*parts: str) -> RedirectResponse:
+def redirect_to(*parts: str) -> RedirectResponse:
     """Redirects to a console page after a form submission."""
     return RedirectResponse(link(*parts), 303)
 
 
-_SAFE = {
+_SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; style-src 'unsafe-inline'; script-src 'self'; "
     "connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
     "Referrer-Policy": "same-origin",

@@ -13,12 +13,12 @@ from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden
 
 COOKIE = "tondo_session"
-_LENGTH, _TICKET = 12 * HOUR, MINUTE
-_MOST = 10_000
+_SESSION_TTL, _TICKET_TTL = 12 * HOUR, MINUTE
+_MAX_SESSIONS = 10_000
 
 
 @dataclass(frozen=True, slots=True)
-class _Open:
+class _Credential:
     authorization: str
     until: int
 
@@ -32,12 +32,12 @@ class Sessions:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._lock = threading.Lock()
-        self._sessions: dict[str, _Open] = {}
-        self._tickets: dict[str, _Open] = {}
+        self._sessions: dict[str, _Credential] = {}
+        self._tickets: dict[str, _Credential] = {}
 
     def ticket(self, authorization: str) -> str:
         """Creates a single-use sign-in ticket that expires after one minute."""
-        return self._add(self._tickets, authorization, _TICKET)
+        return self._add(self._tickets, authorization, _TICKET_TTL)
 
     def redeem(self, ticket: str) -> str | None:
         """Consumes a ticket and returns its Authorization header, or None if it is invalid."""
@@ -47,7 +47,7 @@ class Sessions:
 
     def open(self, authorization: str) -> str:
         """Opens a session and returns its id for the cookie."""
-        return self._add(self._sessions, authorization, _LENGTH)
+        return self._add(self._sessions, authorization, _SESSION_TTL)
 
     def close(self, session: str) -> None:
         """Ends a session."""
@@ -59,18 +59,18 @@ class Sessions:
         entry = self._sessions.get(session)
         return entry.authorization if entry and self._clock.now() < entry.until else ""
 
-    def _add(self, entries: dict[str, _Open], authorization: str, ttl: int) -> str:
+    def _add(self, entries: dict[str, _Credential], authorization: str, ttl: int) -> str:
         token, now = secrets.token_urlsafe(32), self._clock.now()
         with self._lock:
             for old in [key for key, each in entries.items() if each.until <= now]:
                 del entries[old]
-            while len(entries) >= _MOST:
+            while len(entries) >= _MAX_SESSIONS:
                 del entries[next(iter(entries))]
-            entries[token] = _Open(authorization, now + ttl)
+            entries[token] = _Credential(authorization, now + ttl)
         return token
 
 
-def refuse_other_sites(method: str, headers: Mapping[str, str]) -> None:
+def check_same_origin(method: str, headers: Mapping[str, str]) -> None:
     """Raises Forbidden for a cross-site request that changes state (CSRF).
 
     Browsers always send origin headers, so a request without them is from a program and is allowed.

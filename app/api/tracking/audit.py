@@ -47,7 +47,7 @@ def is_logging(method: str, path: str) -> bool:
     return bool(_LOGGING.fullmatch(f"{method} {path}"))
 
 
-def entry_of(
+def describe_write(
     project: str, method: str, path: str, fields: Mapping[str, Any]
 ) -> tuple[str, str, str, str]:
     """Returns a write's audit kind, name (``PROJECT/NOUN/NAME``), action and details."""
@@ -72,7 +72,7 @@ def entry_of(
     return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, details
 
 
-def note_answer(attempt: Attempt, path: str, status: int, body: bytes) -> None:
+def record_response(attempt: Attempt, path: str, status: int, body: bytes) -> None:
     """Updates an audit attempt with the outcome and any new version in MLflow's response."""
     response = json_object(body)
     if status >= 300:

@@ -30,13 +30,15 @@ async def with_default_experiment(
     query = parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)
     body = await Request(scope, receive).body()
     fields = json_object(body)
-    if _names_zero(fields):
-        body = orjson.dumps(_replaced(fields, await default_id()))
+    if _has_zero_id(fields):
+        body = orjson.dumps(_replace_zero_ids(fields, await default_id()))
         headers = [pair for pair in scope["headers"] if pair[0] != b"content-length"]
         scope = {**scope, "headers": [*headers, (b"content-length", b"%d" % len(body))]}
-    if any(_names_zero({name: value}) for name, value in query):
+    if any(_has_zero_id({name: value}) for name, value in query):
         experiment_id = await default_id()
-        query = [(name, _replaced({name: value}, experiment_id)[name]) for name, value in query]
+        query = [
+            (name, _replace_zero_ids({name: value}, experiment_id)[name]) for name, value in query
+        ]
         scope = {**scope, "query_string": urlencode(query).encode()}
 
     async def replay() -> Message:
@@ -45,11 +47,11 @@ async def with_default_experiment(
     return scope, replay
 
 
-def _names_zero(fields: dict[str, Any]) -> bool:
-    return _replaced(fields, "") != fields
+def _has_zero_id(fields: dict[str, Any]) -> bool:
+    return _replace_zero_ids(fields, "") != fields
 
 
-def _replaced(fields: dict[str, Any], experiment_id: str) -> dict[str, Any]:
+def _replace_zero_ids(fields: dict[str, Any], experiment_id: str) -> dict[str, Any]:
     def replace_id(value: Any) -> Any:
         if isinstance(value, list):
             return [replace_id(each) for each in value]

@@ -20,29 +20,35 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.api.callers import Callers
 from tondo.app.api.entrance import App, Message, Receive, Scope, Send
 from tondo.app.api.refusals import Refusals
-from tondo.app.api.tracking.audit import entry_of, is_logging, is_read, json_object, note_answer
+from tondo.app.api.tracking.audit import (
+    describe_write,
+    is_logging,
+    is_read,
+    json_object,
+    record_response,
+)
 from tondo.app.api.tracking.default_experiment import NAME, with_default_experiment
 from tondo.app.api.tracking.workspaces import workspace_of
 from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.app.installation.audit_log.record import MLFLOW, on_record
+from tondo.app.installation.audit_log.record import MLFLOW, audit_attempt
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.permissions import refuse_without
+from tondo.app.operations.permissions import require_role
 from tondo.serving.refusals import Refusal, is_denial
-from tondo.serving.web.access import refuse_other_names
+from tondo.serving.web.access import require_local_host
 from tondo.serving.web.problem import reason_of, status_of
 
 PREFIX = "/mlflow"
 _WORKSPACE = "x-mlflow-workspace"
-_OFFERED = re.compile(
+_SUPPORTED_ROUTES = re.compile(
     r"/api/(3\.0/mlflow/server-info|2\.0/(mlflow-artifacts|mlflow/(artifacts|experiments|"
     r"logged-models|metrics|model-versions|registered-models|runs))(/.*)?)"
 )
 """The supported routes. MLflow's other APIs, such as secrets and jobs, are not exposed."""
 _UPDATE = "/api/2.0/mlflow/runs/update"
-_OVER = ("FINISHED", "FAILED", "KILLED")
+_TERMINAL_STATUSES = ("FINISHED", "FAILED", "KILLED")
 _CODES = {401: "UNAUTHENTICATED", 403: "PERMISSION_DENIED", 404: "ENDPOINT_NOT_FOUND"}
 
-Ended = Callable[[str, dict[str, Any], str], None]
+RunEndCallback = Callable[[str, dict[str, Any], str], None]
 """A callback that receives a finished run's project, MLflow data and experiment name."""
 
 
@@ -50,7 +56,12 @@ class Tracking:
     """An ASGI proxy that forwards authorized requests to the ``mlflow`` application."""
 
     def __init__(
-        self, mlflow: App, platform: Platform, callers: Callers, refusals: Refusals, ended: Ended
+        self,
+        mlflow: App,
+        platform: Platform,
+        callers: Callers,
+        refusals: Refusals,
+        ended: RunEndCallback,
     ) -> None:
         self._mlflow, self._callers, self._on_run_end = mlflow, callers, ended
         self._platform, self._refusals = platform, refusals
@@ -69,22 +80,27 @@ class Tracking:
         try:
             who = await run_in_threadpool(self._identify, headers)
             project = _project_of(who, headers.get(_WORKSPACE, ""))
-            if _OFFERED.fullmatch(path) is None:
+            if _SUPPORTED_ROUTES.fullmatch(path) is None:
                 raise NotFound(f"{path} is not supported here", "Use a standalone MLflow server.")
-            refuse_without(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
+            require_role(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
         except TondoError as error:
             if (is_denied := is_denial(error)) or is_write:
                 authorization = headers.get("authorization", "")
-                actor = who.name if who else self._refusals.stranger(authorization)
+                actor = who.name if who else self._refusals.unauthenticated_actor(authorization)
                 summary = f"{scope['method']}: {status_of(error)[1]}"
                 self._refusals.add(
                     Refusal(actor, MLFLOW, scope["path"], summary, error.what, is_denied)
                 )
-            await _refusal(error)(scope, receive, send)
+            await _error_response(error)(scope, receive, send)
             return
         caller.set(who)
         workspace = await self._workspace(project)
-        inner: Scope = {**scope, "path": path, "root_path": "", "headers": _sent(scope, workspace)}
+        inner: Scope = {
+            **scope,
+            "path": path,
+            "root_path": "",
+            "headers": _forward_headers(scope, workspace),
+        }
         if project:
             default_id = partial(self._default_experiment, project)
             inner, receive = await with_default_experiment(inner, receive, default_id)
@@ -104,8 +120,8 @@ class Tracking:
         await send({"type": "lifespan.shutdown.complete"})
 
     def _identify(self, headers: Headers) -> Identity:
-        if self._callers.are_not_asked:
-            refuse_other_names(headers.get("host", "").encode() or b"no host")
+        if self._callers.is_auth_disabled:
+            require_local_host(headers.get("host", "").encode() or b"no host")
         authorization = headers.get("authorization", "")
         return self._callers.by_key(authorization) or self._callers.by_sign_on(authorization)
 
@@ -113,20 +129,22 @@ class Tracking:
         """Returns a project's workspace, creating it in MLflow on first use."""
         name = workspace_of(project)
         if project and name not in self._workspaces:
-            response = await self._ask("POST", "/api/3.0/mlflow/workspaces", json={"name": name})
+            response = await self._request(
+                "POST", "/api/3.0/mlflow/workspaces", json={"name": name}
+            )
             if "workspace" in response or response.get("error_code") == "RESOURCE_ALREADY_EXISTS":
                 self._workspaces.add(name)
         return name
 
     async def _default_experiment(self, project: str) -> str:
         """Returns the id of a project's default experiment, creating it on first use."""
-        find = partial(self._told, project, "experiments/get-by-name", experiment_name=NAME)
+        find = partial(self._get, project, "experiments/get-by-name", experiment_name=NAME)
         if "experiment" not in (response := await find()):
             path, headers = (
                 "/api/2.0/mlflow/experiments/create",
                 {_WORKSPACE: workspace_of(project)},
             )
-            await self._ask("POST", path, json={"name": NAME}, headers=headers)
+            await self._request("POST", path, json={"name": NAME}, headers=headers)
             response = await find()  # also works if a concurrent request created it first
         return str(response.get("experiment", {}).get("experiment_id", 0))
 
@@ -135,21 +153,21 @@ class Tracking:
         request = Request(scope, receive)
         body = await request.body()
         fields = {**request.query_params, **json_object(body)}
-        entry = entry_of(project, scope["method"], scope["path"], fields)
+        entry = describe_write(project, scope["method"], scope["path"], fields)
 
         async def replay() -> Message:
             return {"type": "http.request", "body": body, "more_body": False}
 
         def audit_and_forward() -> list[Message]:  # in a thread, so it survives a disconnect
-            with on_record(self._platform, *entry) as attempt:
-                messages = from_thread.run(self._answer, scope, replay)
-                note_answer(attempt, scope["path"], messages[0]["status"], _body(messages))
+            with audit_attempt(self._platform, *entry) as attempt:
+                messages = from_thread.run(self._forward, scope, replay)
+                record_response(attempt, scope["path"], messages[0]["status"], _body(messages))
             return messages
 
         try:
             messages = await run_in_threadpool(audit_and_forward)
         except TondoError as error:  # the audit log cannot be written
-            await _refusal(error)(scope, receive, send)
+            await _error_response(error)(scope, receive, send)
             return
         for message in messages:
             await send(message)
@@ -158,7 +176,7 @@ class Tracking:
         self, scope: Scope, receive: Receive, send: Send, project: str, actor: str
     ) -> None:
         """Forwards a logging request. Only failures and run completion are recorded."""
-        messages = await self._answer(scope, receive)
+        messages = await self._forward(scope, receive)
         if (status := messages[0]["status"]) >= 400:
             summary = f"{scope['method']}: {responses.get(status, status)}"
             reason = str(json_object(_body(messages)).get("error_code", ""))
@@ -168,12 +186,12 @@ class Tracking:
             self._refusals.add(failure)
         elif scope["path"] == _UPDATE and status == 200:
             info = orjson.loads(_body(messages))["run_info"]
-            if info["status"] in _OVER:
+            if info["status"] in _TERMINAL_STATUSES:
                 await self._record(info["run_id"], project)
         for message in messages:
             await send(message)
 
-    async def _answer(self, scope: Scope, receive: Receive) -> list[Message]:
+    async def _forward(self, scope: Scope, receive: Receive) -> list[Message]:
         """Calls MLflow and returns the buffered response messages."""
         messages = list[Message]()
 
@@ -184,16 +202,18 @@ class Tracking:
         return messages
 
     async def _record(self, run_id: str, project: str) -> None:
-        run = (await self._told(project, "runs/get", run_id=run_id))["run"]
+        run = (await self._get(project, "runs/get", run_id=run_id))["run"]
         params = {"experiment_id": run["info"]["experiment_id"]}
-        experiment = (await self._told(project, "experiments/get", **params))["experiment"]
+        experiment = (await self._get(project, "experiments/get", **params))["experiment"]
         await run_in_threadpool(self._on_run_end, project, run, experiment["name"])
 
-    async def _told(self, project: str, endpoint: str, **params: str) -> dict[str, Any]:
+    async def _get(self, project: str, endpoint: str, **params: str) -> dict[str, Any]:
         headers = {_WORKSPACE: workspace_of(project)}
-        return await self._ask("GET", f"/api/2.0/mlflow/{endpoint}", params=params, headers=headers)
+        return await self._request(
+            "GET", f"/api/2.0/mlflow/{endpoint}", params=params, headers=headers
+        )
 
-    async def _ask(self, method: str, path: str, **request: Any) -> dict[str, Any]:
+    async def _request(self, method: str, path: str, **request: Any) -> dict[str, Any]:
         """Sends an internal request to MLflow and returns the JSON response."""
         transport = httpx.ASGITransport(app=self._mlflow)
         async with httpx.AsyncClient(transport=transport, base_url="http://mlflow") as client:
@@ -220,14 +240,14 @@ def _body(messages: Iterable[Message]) -> bytes:
     return b"".join(each.get("body", b"") for each in messages)
 
 
-def _sent(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:
+def _forward_headers(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:
     """Returns the headers to forward, with the workspace added and the API key removed."""
     headers: Iterable[tuple[bytes, bytes]] = scope["headers"]
     others = [(n, v) for n, v in headers if n not in (b"authorization", _WORKSPACE.encode())]
     return [*others, (_WORKSPACE.encode(), workspace.encode())]
 
 
-def _refusal(error: TondoError) -> Callable[[Scope, Receive, Send], Awaitable[None]]:
+def _error_response(error: TondoError) -> Callable[[Scope, Receive, Send], Awaitable[None]]:
     """Builds an error response in the format that MLflow clients expect."""
     status, _ = status_of(error)
     body = {"error_code": _CODES.get(status, "BAD_REQUEST"), "message": reason_of(error)}

@@ -14,11 +14,11 @@ from ray import serve
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import PREFIX, Tracking
-from tondo.app.api.tracking.recording import record_ended
+from tondo.app.api.tracking.recording import record_finished_run
 from tondo.app.api.tracking.server import open_server
-from tondo.app.backup.service.standby import at_home
+from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.services import MLFLOW
 from tondo.features.system.ray_internals import (
     await_proxies,
@@ -35,9 +35,9 @@ class TrackingReplica:
 
     def __init__(self, home: str) -> None:
         listen_on_own_address()
-        platform = at_home(home)
+        platform = open_primary_platform(home)
         mlflow = open_server(platform.home.tracking)
-        on_run_end = partial(record_ended, platform)
+        on_run_end = partial(record_finished_run, platform)
         self._app = Tracking(mlflow, platform, Callers(platform), Refusals(platform), on_run_end)
 
     def __serve_build_asgi_app__(self) -> object:
@@ -54,7 +54,7 @@ def deploy(home: str, timeout_s: float = math.inf) -> None:
         name="Tracking",
         num_replicas=1,
         max_ongoing_requests=1_000,
-        ray_actor_options={"num_cpus": 0, **beside(Home(Path(home)))},
+        ray_actor_options={"num_cpus": 0, **home_placement(Home(Path(home)))},
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(TrackingReplica))

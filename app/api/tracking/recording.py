@@ -18,7 +18,9 @@ _PHASES = {"FINISHED": SUCCEEDED, "FAILED": FAILED, "KILLED": CANCELLED}
 _log = logging.getLogger("tondo.mlflow")
 
 
-def record_ended(platform: Platform, project: str, run: Mapping[str, Any], experiment: str) -> None:
+def record_finished_run(
+    platform: Platform, project: str, run: Mapping[str, Any], experiment: str
+) -> None:
     """Records a finished MLflow run under its id and experiment name."""
     info, data = run["info"], run.get("data", {})
     detail = {

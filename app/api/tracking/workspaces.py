@@ -6,14 +6,14 @@ import re
 from hashlib import sha256
 
 _VALID = re.compile(r"[a-z0-9][-a-z0-9]{0,61}[a-z0-9]")
-_OF_NONE = "default"
-_RESERVED = frozenset({_OF_NONE, "ajax-api", "api", "static-files", "workspaces"})
+_DEFAULT_WORKSPACE = "default"
+_RESERVED = frozenset({_DEFAULT_WORKSPACE, "ajax-api", "api", "static-files", "workspaces"})
 
 
 def workspace_of(project: str) -> str:
     """Returns a project's workspace name, hashing project names that MLflow would reject."""
     if not project:
-        return _OF_NONE
+        return _DEFAULT_WORKSPACE
     if _VALID.fullmatch(project) and project not in _RESERVED:
         return project
     return f"project-{sha256(project.encode()).hexdigest()[:12]}"

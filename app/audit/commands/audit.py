@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import DamagedData, usage
-from tondo.app.terminal.output import Columns, Output, OutputOption, brief, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, format_short_time, show_list
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
@@ -36,11 +36,11 @@ def changes(
     if context.invoked_subcommand is not None:
         return
     with usage():
-        rows = here().audit(of, actor, since)
+        rows = current_client().audit(of, actor, since)
     columns: Columns[AuditLogEntry] = {
-        "TIME": lambda row: brief(row["at"]),
+        "TIME": lambda row: format_short_time(row["at"]),
         "WHO": lambda row: row["actor"] or "-",
-        "ACTION": action_in,
+        "ACTION": format_action,
         "OUTCOME": lambda row: row.get("outcome", "unknown"),
         "SUBJECT": lambda row: row["subject"],
         "WHAT": lambda row: row["what"],
@@ -49,7 +49,7 @@ def changes(
     show_list(rows, columns, output, none="No matching changes.")
 
 
-def action_in(row: AuditLogEntry) -> str:
+def format_action(row: AuditLogEntry) -> str:
     """Returns an entry's action without the " failed" suffix, which the outcome already shows."""
     action = row["action"]
     return action.removesuffix(" failed") if "outcome" in row else action
@@ -58,7 +58,7 @@ def action_in(row: AuditLogEntry) -> str:
 @app.command()
 def verify(output: OutputOption = Output.table) -> None:
     """Check the audit logs of resources, models and the GenAI Gateway for tampering."""
-    rows = here().verify_audit()
+    rows = current_client().verify_audit()
     columns: Columns[AuditLogVerification] = {
         "LOG": lambda row: row["log"],
         "ENTRIES": lambda row: row["entries"],

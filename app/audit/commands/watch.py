@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 import orjson
 import typer
 
-from tondo.app.audit.commands.audit import action_in
-from tondo.app.client.session import here
+from tondo.app.audit.commands.audit import format_action
+from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, as_yaml, brief, say
+from tondo.app.terminal.output import Output, OutputOption, as_yaml, format_short_time, say
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import WatchedChange
@@ -31,16 +31,16 @@ def watch(
     With -o json, every line is a change with a token, from which another watch can resume.
     """
     with suppress(KeyboardInterrupt), usage():
-        for change in here().watch(since):
-            say(_line(change, output))
+        for change in current_client().watch(since):
+            say(_format_change(change, output))
 
 
-def _line(change: WatchedChange, output: Output) -> str:
+def _format_change(change: WatchedChange, output: Output) -> str:
     if output is Output.json:
         return orjson.dumps(change).decode()
     if output is Output.yaml:
         return as_yaml([change])
     actor, details = change["actor"] or "-", [change["subject"], change["what"], change["reason"]]
     outcome = "" if change.get("outcome", "done") == "done" else f"[{change['outcome']}]"
-    parts = [brief(change["at"]), actor, action_in(change), outcome, *details]
+    parts = [format_short_time(change["at"]), actor, format_action(change), outcome, *details]
     return "  ".join(filter(None, parts))

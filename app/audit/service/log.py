@@ -19,13 +19,13 @@ from tondo.app.audit.results import (
     ProjectAuditEntry,
     WatchedChange,
 )
-from tondo.app.audit.service.record_marks import MARK, lost_records
+from tondo.app.audit.service.record_marks import MARK, find_truncated_logs
 from tondo.app.audit.service.rows import (
-    joined,
+    change_row,
+    entry_row,
+    event_row,
     later_outcomes,
-    of_change,
-    of_entry,
-    of_event,
+    merge_attempts,
     with_trainers,
 )
 from tondo.app.catalog.event_chain import SEAL
@@ -33,33 +33,33 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.store import PHASE, Catalog, Event
 from tondo.app.control.service import KEY
 from tondo.app.errors import BadInput, Conflict, DamagedData
-from tondo.app.installation.audit_log.entries import ACCESS, Change
+from tondo.app.installation.audit_log.entries import ACCESS, AuditChange
 from tondo.app.installation.audit_log.record import (
     MLFLOW,
     PLATFORM,
+    flush_audit_log,
     lines_after,
     recorded_changes,
-    settle,
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.times import read_length, read_moment, written
+from tondo.app.times import format_time, parse_time, read_duration_or_zero
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
 
 START, NOW = "start", "now"
 """The tokens of the first change ever recorded, and of the next one."""
-_SEEN = r"(\d{1,18})\.(\d{1,18})"
-_TOKEN = re.compile(f"{_SEEN}-{_SEEN}(?:-{_SEEN})?", re.ASCII)
+_CURSOR = r"(\d{1,18})\.(\d{1,18})"
+_TOKEN = re.compile(f"{_CURSOR}-{_CURSOR}(?:-{_CURSOR})?", re.ASCII)
 """Tokens of earlier releases have only two parts."""
-_NOTED = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
+_AUDIT_ONLY_KINDS = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
 """The kinds that appear in the audit log but not in the catalog."""
 _POLL_SECONDS = 0.5
-_FURTHEST = 20_000
+_MAX_SCAN_ENTRIES = 20_000
 """The scan depth, in entries per log, beyond which the search for recent changes stops."""
-_RECENT_BYTES = 400 * _FURTHEST
+_RECENT_BYTES = 400 * _MAX_SCAN_ENTRIES
 _HASH_DIGITS = 12
-Read = Callable[..., Sequence[Event | AuditEntry]]
+ReadEntries = Callable[..., Sequence[Event | AuditEntry]]
 
 
 def changes(
@@ -70,17 +70,19 @@ def changes(
     ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
     ``since`` is a time or a duration before now. Raises BadInput if either is invalid.
     """
-    subject, start = _subject(of), _start(since, platform.clock.now())
+    subject, start = _normalize_subject(of), _parse_since(since, platform.clock.now())
     prefixes = tuple(f"{subject}{mark}" for mark in "/:@")  # of a kind, or of a model family
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = with_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=start)
         outcomes = later_outcomes(events, catalog.list("Rule"))
-    event_rows = [of_event(e, outcomes.get(e.position, "")) for e in events if is_decided(e)]
-    attempts = map(of_change, joined(recorded_changes(platform)))
-    rows = sorted([*event_rows, *map(of_entry, entries), *attempts], key=itemgetter(0))
+    event_rows = [
+        event_row(e, outcomes.get(e.position, "")) for e in events if is_deliberate_change(e)
+    ]
+    attempts = map(change_row, merge_attempts(recorded_changes(platform)))
+    rows = sorted([*event_rows, *map(entry_row, entries), *attempts], key=itemgetter(0))
     return [
-        {"at": written(at), **row}
+        {"at": format_time(at), **row}
         for at, row in rows
         if at >= start
         and actor in ("", row["actor"])
@@ -88,19 +90,21 @@ def changes(
     ]
 
 
-def _start(since: str, now: int) -> int:
+def _parse_since(since: str, now: int) -> int:
     if not since:
         return 0
     try:
-        return now - read_length(since)
+        return now - read_duration_or_zero(since)
     except BadInput:
-        return read_moment(since)
+        return parse_time(since)
 
 
-def _subject(text: str) -> str:
+def _normalize_subject(text: str) -> str:
     """Normalizes the kind in a subject filter to the catalog's spelling."""
     kind, slash, name = text.partition("/")
-    if matches := [each for each in _NOTED if kind.lower().removesuffix("s") == each.lower()]:
+    if matches := [
+        each for each in _AUDIT_ONLY_KINDS if kind.lower().removesuffix("s") == each.lower()
+    ]:
         return f"{matches[0]}{slash}{name}"
     try:
         return f"{kind_of(kind)}{slash}{name}" if kind else ""
@@ -110,7 +114,7 @@ def _subject(text: str) -> str:
         return text  # a model
 
 
-def is_decided(event: Event) -> bool:
+def is_deliberate_change(event: Event) -> bool:
     """Checks whether an event is a deliberate change, rather than progress or bookkeeping."""
     is_run_update = event.kind == "Run" and event.action == "update"
     return event.action not in (PHASE, SEAL, MARK) and not is_run_update
@@ -136,7 +140,7 @@ def verify(platform: Platform) -> list[AuditLogVerification]:
     problem = "the log is missing or truncated"
     rows.extend(
         {"log": name, "entries": None, "since": None, "problem": problem}
-        for name in lost_records(platform)
+        for name in find_truncated_logs(platform)
     )
     return rows
 
@@ -146,7 +150,7 @@ def _check_catalog(platform: Platform) -> tuple[int, str | None]:
         record = catalog.verify()
     if record.since is None:
         return record.events, "the next change"
-    return record.events, written(record.since) if record.since else None
+    return record.events, format_time(record.since) if record.since else None
 
 
 def _check_models(platform: Platform) -> tuple[int, str | None]:
@@ -162,7 +166,7 @@ def _check_others(platform: Platform) -> tuple[int, str | None]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _Cursor:
     """A cursor into a log: the last delivered entry's position, and its time or hash.
 
     The time or hash tells whether a token belongs to this log.
@@ -186,9 +190,9 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         raise BadInput(f"limit is {limit}, but must be at least 1")
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit = cast(Audit, gallery)
-        cursors = _seen(platform.home, catalog, audit, token)
+        cursors = _parse_token(platform.home, catalog, audit, token)
         resources, models, others = cursors
-        settle(platform)
+        flush_audit_log(platform)
         lines = list(islice(lines_after(platform.home, others.position), limit))
         entries = with_trainers(catalog, audit.entries(after=models.position, limit=limit))
         last = entries[-1].position if entries else models.position
@@ -197,30 +201,32 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         unread = audit.entries(after=last, limit=1)
     ready_events = takewhile(lambda event: not unread or event.at < unread[0].at, events)
     logs = (
-        ((0, _Seen(e.position, e.at), *of_event(e)) for e in ready_events),
-        ((1, _Seen(e.position, e.at), *of_entry(e)) for e in entries),
-        ((2, _line_seen(end, digest), *of_change(change)) for end, digest, change in lines),
+        ((0, _Cursor(e.position, e.at), *event_row(e)) for e in ready_events),
+        ((1, _Cursor(e.position, e.at), *entry_row(e)) for e in entries),
+        ((2, _line_cursor(end, digest), *change_row(change)) for end, digest, change in lines),
     )
     changes: list[WatchedChange] = []
     for log, position, at, row in islice(merge(*logs, key=itemgetter(2)), limit):
         cursors[log] = position
         if row["action"] not in (SEAL, MARK):
-            changes.append({"token": _token(cursors), "at": written(at), **row})
-    return {"changes": changes, "next": _token(cursors)}
+            changes.append({"token": _format_token(cursors), "at": format_time(at), **row})
+    return {"changes": changes, "next": _format_token(cursors)}
 
 
-def _token(cursors: Sequence[_Seen]) -> str:
+def _format_token(cursors: Sequence[_Cursor]) -> str:
     return "-".join(map(str, cursors))
 
 
-def latest(
+def latest_changes(
     platform: Platform, limit: int, is_shown: Callable[[ProjectAuditEntry], bool]
 ) -> list[ProjectAuditEntry]:
     """Returns the latest changes by users and rules that match ``is_shown``, newest first.
 
     Each entry includes its resource's ``project`` at the time, or "" if that was not recorded.
     """
-    keys = [change for change in joined(_recent_changes(platform.home)) if change.kind == KEY]
+    keys = [
+        change for change in merge_attempts(_recent_changes(platform.home)) if change.kind == KEY
+    ]
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit, depth = cast(Audit, gallery), 2 * limit
         while True:
@@ -228,18 +234,18 @@ def latest(
             entries = with_trainers(catalog, audit.entries(after=max(0, audit.position() - depth)))
             outcomes = later_outcomes(events, catalog.list("Rule"))
             changes = [
-                (*of_event(event, outcomes.get(event.position, "")), event.data.get("project", ""))
-                for event in filter(is_decided, events)
+                (*event_row(event, outcomes.get(event.position, "")), event.data.get("project", ""))
+                for event in filter(is_deliberate_change, events)
             ]
-            changes += [(*of_entry(entry), "") for entry in entries]
-            changes += [(*of_change(change), "") for change in keys]
+            changes += [(*entry_row(entry), "") for entry in entries]
+            changes += [(*change_row(change), "") for change in keys]
             changes.sort(key=itemgetter(0), reverse=True)
             # Before this time, a log that was not read to its start may have more.
             starts = [events[0].at] if events and catalog.position() > depth else []
             starts += [entries[0].at] if entries and audit.position() > depth else []
-            since = max(starts, default=0) if depth <= _FURTHEST else 0
+            since = max(starts, default=0) if depth <= _MAX_SCAN_ENTRIES else 0
             rows: Iterator[ProjectAuditEntry] = (
-                {"at": written(at), **r, "project": p} for at, r, p in changes if at >= since
+                {"at": format_time(at), **r, "project": p} for at, r, p in changes if at >= since
             )
             matches = list(islice(filter(is_shown, rows), limit))
             if len(matches) == limit or not since:
@@ -247,7 +253,7 @@ def latest(
             depth *= 10
 
 
-def _recent_changes(home: Home) -> Iterator[Change]:
+def _recent_changes(home: Home) -> Iterator[AuditChange]:
     """Reads only the tail of the change log, since the console polls it every few seconds."""
     start = _line_before(home, max(_line_before(home).position - _RECENT_BYTES, 0))
     return (change for _, _, change in lines_after(home, start.position))
@@ -263,22 +269,28 @@ def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
         token = page["next"]
 
 
-def _seen(home: Home, catalog: Catalog, audit: Audit, token: str) -> list[_Seen]:
+def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list[_Cursor]:
     """Parses a token into cursors for the catalog, the model registry and the change log."""
     if token == START:
-        return [_Seen(), _Seen(), _Seen()]
+        return [_Cursor(), _Cursor(), _Cursor()]
     if token == NOW:
-        ends = _at(catalog.events, catalog.position()), _at(audit.entries, audit.position())
-        return [ends[0] or _Seen(), ends[1] or _Seen(), _line_before(home)]
+        ends = (
+            _cursor_at(catalog.events, catalog.position()),
+            _cursor_at(audit.entries, audit.position()),
+        )
+        return [ends[0] or _Cursor(), ends[1] or _Cursor(), _line_before(home)]
     parts = _TOKEN.fullmatch(token)
     if parts is None:
         raise BadInput(
             f"{token!r} is not a token",
             f"Pass the token of an earlier change, or {START} or {NOW}.",
         )
-    resources, models = _Seen(int(parts[1]), int(parts[2])), _Seen(int(parts[3]), int(parts[4]))
-    actual = _at(catalog.events, resources.position), _at(audit.entries, models.position)
-    others = _Seen(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
+    resources, models = _Cursor(int(parts[1]), int(parts[2])), _Cursor(int(parts[3]), int(parts[4]))
+    actual = (
+        _cursor_at(catalog.events, resources.position),
+        _cursor_at(audit.entries, models.position),
+    )
+    others = _Cursor(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
     if (resources, models) != actual or others != _line_before(home, others.position):
         raise Conflict(
             "the token belongs to another installation, or to entries that no longer exist",
@@ -287,25 +299,25 @@ def _seen(home: Home, catalog: Catalog, audit: Audit, token: str) -> list[_Seen]
     return [resources, models, others]
 
 
-def _line_before(home: Home, position: int | None = None) -> _Seen:
+def _line_before(home: Home, position: int | None = None) -> _Cursor:
     """Returns the cursor of the change log's last line, optionally up to a byte position."""
     try:
         file = home.changes.open("rb")
     except FileNotFoundError:
-        return _Seen()
+        return _Cursor()
     with file:
         size = os.fstat(file.fileno()).st_size
         digest, end = last_line(file.fileno(), size if position is None else min(position, size))
-    return _line_seen(end, digest)
+    return _line_cursor(end, digest)
 
 
-def _line_seen(end: int, digest: str) -> _Seen:
-    return _Seen(end, int(digest[:_HASH_DIGITS], 16))
+def _line_cursor(end: int, digest: str) -> _Cursor:
+    return _Cursor(end, int(digest[:_HASH_DIGITS], 16))
 
 
-def _at(read: Read, position: int) -> _Seen | None:
+def _cursor_at(read: ReadEntries, position: int) -> _Cursor | None:
     """Returns the cursor for a log position, or None if there is no entry there."""
     if position == 0:
-        return _Seen()
+        return _Cursor()
     entries = read(after=position - 1, limit=1)
-    return _Seen(entries[0].position, entries[0].at) if entries else None
+    return _Cursor(entries[0].position, entries[0].at) if entries else None

@@ -19,7 +19,7 @@ MARK = "mark"
 _RECORDS = "records"
 
 
-def mark_records(platform: Platform) -> None:
+def checkpoint_audit_logs(platform: Platform) -> None:
     """Records each audit log file's end offset and last hash in the catalog."""
     ends = {name: _end(platform.home.root / name) for name in _names(platform.home)}
     note = {"kind": PLATFORM, "name": _RECORDS, "action": MARK, "what": orjson.dumps(ends).decode()}
@@ -27,7 +27,7 @@ def mark_records(platform: Platform) -> None:
         commands.ask("note", note)
 
 
-def lost_records(platform: Platform) -> Iterator[str]:
+def find_truncated_logs(platform: Platform) -> Iterator[str]:
     """Yields the files that were deleted or truncated since the last checkpoint."""
     with platform.catalog() as catalog:
         marks = [event for event in catalog.events(PLATFORM, _RECORDS) if event.action == MARK]

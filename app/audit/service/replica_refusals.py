@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.other_nodes import home_placement
 from tondo.serving.refusals import Refusal
 
 
@@ -18,7 +18,7 @@ def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
         return
     import ray
 
-    task = ray.remote(_record_at_home).options(num_cpus=0, **beside(platform.home))
+    task = ray.remote(_record_at_home).options(num_cpus=0, **home_placement(platform.home))
     # No timeout: an abandoned task could still run, and the retry would count twice.
     ray.get(task.remote(str(platform.home.root), dict(refusals)))
 

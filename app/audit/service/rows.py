@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from tondo.app.audit.results import AuditedAction
-from tondo.app.automation.service.feed import course_of
+from tondo.app.automation.service.feed import rule_cursor
 from tondo.app.catalog import run_status
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.store import PHASE, Catalog, Event
 from tondo.app.installation.audit_log.entries import (
     ACCESS,
@@ -21,7 +21,7 @@ from tondo.app.installation.audit_log.entries import (
     REFUSED,
     RUNNING,
     UNSUCCESSFUL,
-    Change,
+    AuditChange,
 )
 from tondo.training.gallery import AuditEntry
 
@@ -34,7 +34,7 @@ _RULE_FAILED = "failed"
 _KEY = "Key"
 
 
-def of_event(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
+def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
     """Returns a catalog event's time (UTC µs) and row. ``outcome`` comes from later events."""
     what = event.data.get("order", f"generation {event.generation}")
     if event.action == PHASE:
@@ -44,7 +44,7 @@ def of_event(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
     return event.at, _row(event.actor, event.action, subject, what, reason, outcome)
 
 
-def of_entry(entry: AuditEntry) -> tuple[int, AuditedAction]:
+def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
     """Returns a model registry entry's time (UTC µs) and row."""
     data, subject = entry.data, entry.subject
     what = f"run {data['run']}" if data.get("run") else ""
@@ -71,9 +71,9 @@ def with_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[Audit
     return [set_actor(entry) for entry in entries]
 
 
-def of_change(change: Change) -> tuple[int, AuditedAction]:
+def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
     """Returns a change log entry's time (UTC µs) and row."""
-    change = _upgraded(change)
+    change = _upgrade_entry(change)
     subject = f"{change.kind}/{change.name}" if change.kind else change.name
     is_marked = change.outcome in UNSUCCESSFUL and change.action != "refuse"
     action = change.action + FAILED_SUFFIX * is_marked
@@ -83,7 +83,7 @@ def of_change(change: Change) -> tuple[int, AuditedAction]:
     return change.at, {**row, "count": change.count}
 
 
-def later_outcomes(events: Iterable[Event], rules: Iterable[Stored]) -> Mapping[int, str]:
+def later_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> Mapping[int, str]:
     """Returns the outcomes of training runs and rule decisions, by first event position."""
     outcomes, latest = dict[int, str](), dict[tuple[str, str], int]()
     for event in events:
@@ -97,15 +97,15 @@ def later_outcomes(events: Iterable[Event], rules: Iterable[Stored]) -> Mapping[
                 outcomes[latest[key]] = FAILED
             latest[key] = event.position
     for rule in rules:
-        state, key = course_of(rule), ("Rule", rule.resource.name)
+        state, key = rule_cursor(rule), ("Rule", rule.resource.name)
         if state is not None and state.firing is not None and key in latest:
             outcomes[latest[key]] = RUNNING  # it retries its latest decision
     return outcomes
 
 
-def joined(changes: Iterable[Change]) -> Iterator[Change]:
+def merge_attempts(changes: Iterable[AuditChange]) -> Iterator[AuditChange]:
     """Yields one entry per attempt, merging the two lines that format 1 wrote for a failure."""
-    entries, latest = list[Change](), dict[tuple[str, str, str, str], int]()
+    entries, latest = list[AuditChange](), dict[tuple[str, str, str, str], int]()
     for change in changes:
         if change.format == 1:
             action = change.action.removesuffix(FAILED_SUFFIX)
@@ -120,7 +120,7 @@ def joined(changes: Iterable[Change]) -> Iterator[Change]:
     return iter(entries)
 
 
-def _upgraded(change: Change) -> Change:
+def _upgrade_entry(change: AuditChange) -> AuditChange:
     """Infers the outcome of a format 1 entry, where possible."""
     if change.outcome != NOT_RECORDED:
         return change

@@ -13,9 +13,9 @@ from tondo.app.control.service import KEY
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
 from tondo.app.installation.audit_log.record import MLFLOW
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.permissions import without_names
+from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.runs.service.request import family_of
-from tondo.app.times import read_moment
+from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
 
 Entry = TypeVar("Entry", bound=AuditLogEntry)
@@ -41,7 +41,7 @@ def visible_entries(
     exists_since = next((key.created_at for key in keys), 0)
 
     def is_visible(entry: AuditLogEntry) -> bool:
-        at, subject = read_moment(entry["at"]), entry["subject"]
+        at, subject = parse_time(entry["at"]), entry["subject"]
         if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= exists_since:
             return True
         if request := _REQUEST.match(subject):
@@ -53,15 +53,15 @@ def visible_entries(
         role = Role.OWNER if subject.startswith(f"{KEY}/") else Role.VIEWER
         return bool(project) and who.may(role, project)
 
-    return [as_seen_by(who, entry) for entry in entries if is_visible(entry)]
+    return [redact_entry(who, entry) for entry in entries if is_visible(entry)]
 
 
-def as_seen_by(who: Identity, row: Entry) -> Entry:
+def redact_entry(who: Identity, row: Entry) -> Entry:
     """Redacts an entry's error message, which may mention projects hidden from the caller."""
     if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
         return row
     redacted = copy(row)
-    redacted["reason"] = without_names(row["reason"]) if row["actor"] == who.name else ""
+    redacted["reason"] = strip_suggestions(row["reason"]) if row["actor"] == who.name else ""
     return redacted
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tondo.app.catalog.cron import latest_time
 from tondo.app.catalog.specs import ScheduleSpec
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 
 LATE = 10 * MINUTE
@@ -48,11 +48,11 @@ def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) 
     if due is None:
         return Wait("it has no fixed times")
     if now < due:
-        return Wait(f"the next run is at {written(due)}")
+        return Wait(f"the next run is at {format_time(due)}")
     last = latest_time(spec.cron, spec.timezone, due, now)
     if now - last < LATE:
-        return Begin(f"it was due at {written(last)}")
-    missed = f"the run at {written(last)} was missed"
+        return Begin(f"it was due at {format_time(last)}")
+    missed = f"the run at {format_time(last)} was missed"
     if spec.missed == "skip":
         return Skip(f"{missed}; the schedule skips missed runs")
     return Begin(f"{missed}, so it runs now")
@@ -76,5 +76,5 @@ def decide_by_changes(
     if not fresh:
         return Wait("nothing has changed since the last run")
     if now < last_started + spec.cool_down:
-        return Wait(f"cooling down until {written(last_started + spec.cool_down)}")
+        return Wait(f"cooling down until {format_time(last_started + spec.cool_down)}")
     return Begin(f"{', '.join(fresh)} changed")

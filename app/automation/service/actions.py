@@ -11,12 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.automation.service.feed import Firing
 from tondo.app.automation.service.happenings import RULE, Registry
 from tondo.app.catalog.production import was_champion
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.run_status import held_by
+from tondo.app.catalog.run_status import gate_failure
 from tondo.app.catalog.specs import CHAMPION, reference_of
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, apply_arguments
@@ -31,13 +31,13 @@ Train = Callable[[RunRequest], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Actions:
+class RuleActions:
     """Executes rule actions. ``is_heard`` is true if alerts have a receiver."""
 
     catalog: Catalog
     gallery: Registry
     commands: ControlService
-    alerts: AlertBook
+    alerts: AlertStore
     train: Train
     clock: Clock
     is_heard: bool
@@ -79,9 +79,9 @@ class Actions:
             return f"it was already {firing.alias}"
         if current is not None and current > firing.version:
             raise Conflict(f"version {current}, which is newer, is {firing.alias}")
-        self._refuse_taken_back(firing, firing.alias)
+        self._check_not_reverted(firing, firing.alias)
         if firing.alias == CHAMPION:
-            self._refuse_unproved(version)
+            self._check_passed_gates(version)
         audit = {"actor": rule.address, "reason": firing.why}
         self.gallery.move_alias(firing.family, firing.alias, firing.version, current, **audit)
         replaced = [current] if firing.alias == CHAMPION and current is not None else []
@@ -99,19 +99,22 @@ class Actions:
                 "Set version: NUMBER in a deployment, or use then: promote to move an alias.",
             )
         older = [each for each in pinned if numbers[each.address] < firing.version]
-        due = [each for each in older if not self._had(each, firing)]
+        due = [each for each in older if not self._was_pinned(each, firing)]
         if older and not due:
             raise Conflict(
-                f"{_listed(older)} was reverted from this version to an older one",
+                f"{_join_addresses(older)} was reverted from this version to an older one",
                 "To deploy it anyway, set the version number in the deployment.",
             )
-        self._refuse_taken_back(firing, CHAMPION)
-        self._refuse_unproved(self.gallery.get(firing.family, firing.version))
+        self._check_not_reverted(firing, CHAMPION)
+        self._check_passed_gates(self.gallery.get(firing.family, firing.version))
         if not due:
-            return f"{_listed(pinned)} has this version or a newer one"
+            return f"{_join_addresses(pinned)} has this version or a newer one"
         changed = [replace(each, spec={**each.spec, "version": firing.version}) for each in due]
         self.commands.apply(**apply_arguments(changed, []), actor=rule.address, reason=firing.why)
-        text, replaced = f"{_listed(due)} has this version now", [numbers[d.address] for d in due]
+        text, replaced = (
+            f"{_join_addresses(due)} has this version now",
+            [numbers[d.address] for d in due],
+        )
         return self._with_warnings(text, self.gallery.get(firing.family, firing.version), replaced)
 
     def _with_warnings(self, summary: str, version: ModelVersion, replaced: Iterable[int]) -> str:
@@ -130,9 +133,9 @@ class Actions:
         targets = [each for each in deployments if not self._has_retired(rule, firing, each)]
         addresses = [(each.kind, each.name) for each in targets]
         self.commands.delete_all(addresses, rule.address, firing.why)
-        return f"{_listed(targets) or 'no deployment'} was deleted"
+        return f"{_join_addresses(targets) or 'no deployment'} was deleted"
 
-    def _refuse_taken_back(self, firing: Firing, alias: str) -> None:
+    def _check_not_reverted(self, firing: Firing, alias: str) -> None:
         """Raises Conflict if the alias went from the version to an older one, or was removed."""
         moves = [m for m in self.gallery.history(firing.family) if m.alias == alias]
         last = next((m for m in reversed(moves) if firing.version in (m.previous, m.to)), None)
@@ -142,12 +145,12 @@ class Actions:
                 f"To promote it anyway: tondo models promote {firing.about} --alias {alias}",
             )
 
-    def _refuse_unproved(self, version: ModelVersion) -> None:
+    def _check_passed_gates(self, version: ModelVersion) -> None:
         """Raises Conflict for a version that was never champion, and has passed no gates here."""
         if was_champion(self.gallery, version):
             return
         promote = f"To promote it anyway: tondo models promote {version.name}"
-        if why := held_by(self.catalog, version):
+        if why := gate_failure(self.catalog, version):
             raise Conflict(f"its gates held it: {why}", f"{promote} --force --reason TEXT")
         if version.lineage.origin:
             raise Conflict("it was imported, and no gates have compared it here", promote)
@@ -165,7 +168,7 @@ class Actions:
         projects = {rule.project, family.resource.project if family else ""}
         return [each for each in of_family if each.project in projects]
 
-    def _had(self, deployment: Resource, firing: Firing) -> bool:
+    def _was_pinned(self, deployment: Resource, firing: Firing) -> bool:
         """Returns whether a deployment was previously pinned to the version."""
         specs = [e.was.spec for e in self.catalog.events("Deployment", deployment.name) if e.was]
         named = [(spec["family"], reference_of(spec["version"])) for spec in specs]
@@ -181,5 +184,5 @@ class Actions:
         )
 
 
-def _listed(resources: Iterable[Resource]) -> str:
+def _join_addresses(resources: Iterable[Resource]) -> str:
     return ", ".join(each.address for each in resources)

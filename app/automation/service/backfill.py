@@ -10,11 +10,11 @@ from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import run_here, submit
-from tondo.app.times import written
-from tondo.features.system.progress import Advance
+from tondo.app.times import format_time
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.splits import RollingSplit
 
 
@@ -27,14 +27,14 @@ class Backfill:
     spec: ScheduleSpec
     times: tuple[int, ...]
 
-    def train(self, moment: int, advance: Advance) -> ScheduleBackfillRun:
+    def train(self, moment: int, advance: ProgressCallback) -> ScheduleBackfillRun:
         """Trains for one scheduled time. Failures are returned, so later runs continue."""
         settings = {name: str(value) for name, value in self.spec.settings.items()}
         request = RunRequest(
             self.spec.family,
             settings | {"test_until": str(moment)},
             run_id=new_run_id(self.spec.family),
-            why=f"Schedule/{self.schedule}: backfill for {written(moment)}",
+            why=f"Schedule/{self.schedule}: backfill for {format_time(moment)}",
             if_new=True,
         )
         train = run_here if self.platform.cluster() is None else submit
@@ -46,7 +46,7 @@ class Backfill:
             version, why = None, error.what
         else:
             version, why = result["version"], result["why"]
-        return {"until": written(moment), "run": request.run_id, "version": version, "why": why}
+        return {"until": format_time(moment), "run": request.run_id, "version": version, "why": why}
 
 
 def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> Backfill:
@@ -70,7 +70,7 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
     if not times:
         raise BadInput(f"Schedule/{schedule} is never due in this range", "Check its cron field.")
-    split = own_model(platform, model_file(platform, spec.family)).split
+    split = load_project_model(platform, model_file(platform, spec.family)).split
     if not isinstance(split, RollingSplit):
         raise BadInput(
             f"{spec.family} has no rolling split, so every run would train on the same data",

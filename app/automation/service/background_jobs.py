@@ -25,7 +25,7 @@ from tondo.app.installation.jobs.records import (
 from tondo.app.retries import backoff
 from tondo.features.durations import HOUR, MINUTE
 
-_RETRY, _LONGEST_PAUSE = MINUTE, 30 * MINUTE
+_MIN_BACKOFF, _MAX_BACKOFF = MINUTE, 30 * MINUTE
 _STUCK_HOURS = 6
 
 
@@ -56,7 +56,7 @@ class BackgroundJobs:
         )
         previous = next(matches, None)
         # Ray forgets how the previous job ended when the next one takes its name.
-        record = (previous and self._updated(previous)) or JobRecord(kind, subject)
+        record = (previous and self._refresh_record(previous)) or JobRecord(kind, subject)
         command = [word.format(subject) for word in work.command.split()]
         if not self.jobs.start(kind, work.name.format(subject), command):
             return False
@@ -66,7 +66,7 @@ class BackgroundJobs:
     def __call__(self) -> bool:
         """Records job outcomes and starts due retries; returns whether any started."""
         has_started = False
-        for record in filter(None, map(self._updated, read_records(self.platform.home))):
+        for record in filter(None, map(self._refresh_record, read_records(self.platform.home))):
             if record.retry is None:
                 continue
             if not self._is_needed(record):
@@ -75,7 +75,7 @@ class BackgroundJobs:
                 has_started |= self.start(record.kind, record.subject)
         return has_started
 
-    def _updated(self, record: JobRecord) -> JobRecord | None:
+    def _refresh_record(self, record: JobRecord) -> JobRecord | None:
         """Updates a record with its job's outcome; returns None if the job succeeded."""
         name = JOB_KINDS[record.kind].name.format(record.subject)
         outcome = self.jobs.outcome(record.kind, name) if record.retry is None else None
@@ -84,7 +84,7 @@ class BackgroundJobs:
         if not outcome.failure:
             clear_record(self.platform.home, record.kind, record.subject)
             return None
-        pause = backoff(record.failures, _RETRY, _LONGEST_PAUSE)
+        pause = backoff(record.failures, _MIN_BACKOFF, _MAX_BACKOFF)
         record = replace(record, retry=self.platform.clock.now() + pause)
         if not outcome.was_stopped:  # a restart neither raises an alert nor ends one
             record = replace(record, failure=outcome.failure, failures=record.failures + 1)

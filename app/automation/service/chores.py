@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 from operator import itemgetter
 
 from tondo.app.catalog.deployment_status import IN_STAGE, progress_of
-from tondo.app.catalog.experiment_status import RUNNING, course_of
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.experiment_status import RUNNING, stored_experiment_state
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
@@ -19,19 +19,19 @@ from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import open_jobs
 from tondo.app.retries import backoff
-from tondo.app.runs.service.run_folder import is_at_work
-from tondo.app.runs.service.runs import without_process
+from tondo.app.runs.service.run_folder import is_run_active
+from tondo.app.runs.service.runs import close_lost_run
 from tondo.features.durations import MINUTE
 from tondo.features.system.clock import Clock
 
-_BEGAN = "began"
-_TOGETHER = 500
+_STARTED_KEY = "began"
+_MONITOR_BATCH_SIZE = 500
 """Monitors per job. A full batch takes minutes when it uses the replicas' counts."""
-_LOOKS, _PAUSE = 10, 5 * MINUTE
+_CHECKS_PER_STAGE, _MIN_INTERVAL = 10, 5 * MINUTE
 """Checks per rollout stage, and their minimum interval, since each check starts a process."""
-_TO_START = MINUTE
+_STARTUP_GRACE = MINUTE
 """A job that was only just recorded may not have reached Ray yet."""
-_RETRY, _LOST = MINUTE, 5 * MINUTE
+_MIN_BACKOFF, _LOST_JOB_BACKOFF = MINUTE, 5 * MINUTE
 """The initial backoff after a failure, and after a monitor job that recorded no result."""
 _log = logging.getLogger("tondo.control")
 
@@ -74,7 +74,7 @@ class Chores:
                     started[name] = 1
             except Exception as error:
                 _log.warning("%s did not start: %s", name, error)
-                self._due[name] = now + backoff(self._failures[name], _RETRY, every)
+                self._due[name] = now + backoff(self._failures[name], _MIN_BACKOFF, every)
                 self._failures[name] += 1
                 self.report(name, error)
             else:
@@ -98,40 +98,43 @@ class Monitors:
     def __call__(self) -> bool:
         """Returns whether a check was started."""
         now = self.clock.now()
-        times = [(_due(monitor), monitor) for monitor in self.catalog.list("Monitor")]
+        times = [(_next_check_time(monitor), monitor) for monitor in self.catalog.list("Monitor")]
         due = [monitor for time, monitor in sorted(times, key=itemgetter(0)) if time <= now]
         if not due:
             return False
         quick = [each for each in due[1:] if _is_quick(each)] if _is_quick(due[0]) else []
-        names = [each.resource.name for each in (due[0], *quick[: _TOGETHER - 1])]
+        names = [each.resource.name for each in (due[0], *quick[: _MONITOR_BATCH_SIZE - 1])]
         if not self.check(names):
             return False
         for name in names:
             # Read again: a quick check may have ended, or somebody may have deleted the monitor.
             if (monitor := self.catalog.find("Monitor", name)) is not None:
-                detail = {**monitor.status.detail, **_after_lost_check(monitor), _BEGAN: now}
+                detail = {**monitor.status.detail, **_lost_check_detail(monitor), _STARTED_KEY: now}
                 self.catalog.set_status("Monitor", name, replace(monitor.status, detail=detail))
         return True
 
 
-def _due(monitor: Stored) -> float:
+def _next_check_time(monitor: StoredResource) -> float:
     """Returns when the next check is due (UTC µs), or infinity for a manual monitor."""
     every, detail = MonitorSpec.model_validate(monitor.resource.spec).every, monitor.status.detail
     if not every:
         return math.inf
-    last, failures = int(detail.get(_BEGAN, monitor.created_at)), int(detail.get("failures") or 0)
+    last, failures = (
+        int(detail.get(_STARTED_KEY, monitor.created_at)),
+        int(detail.get("failures") or 0),
+    )
     if _has_no_result(monitor):
-        return last + backoff(failures, _LOST, every)
-    return last + (backoff(failures - 1, _RETRY, every) if failures else every)
+        return last + backoff(failures, _LOST_JOB_BACKOFF, every)
+    return last + (backoff(failures - 1, _MIN_BACKOFF, every) if failures else every)
 
 
-def _has_no_result(monitor: Stored) -> bool:
+def _has_no_result(monitor: StoredResource) -> bool:
     """Whether the last check that was started has recorded neither a result nor an error."""
     detail = monitor.status.detail
-    return _BEGAN in detail and bool(detail.get("at", 0) < detail[_BEGAN])
+    return _STARTED_KEY in detail and bool(detail.get("at", 0) < detail[_STARTED_KEY])
 
 
-def _after_lost_check(monitor: Stored) -> dict[str, object]:
+def _lost_check_detail(monitor: StoredResource) -> dict[str, object]:
     """Returns the status fields to add if a monitor's last job left no result.
 
     A single lost job is not reported, because a platform restart can cause it.
@@ -143,7 +146,7 @@ def _after_lost_check(monitor: Stored) -> dict[str, object]:
     return {"failures": failures, **problem}
 
 
-def _is_quick(monitor: Stored) -> bool:
+def _is_quick(monitor: StoredResource) -> bool:
     """Whether a check needs only what the replicas have counted."""
     spec = MonitorSpec.model_validate(monitor.resource.spec)
     return spec.rows == "served" and not spec.segment
@@ -166,7 +169,9 @@ class Adaptations:
         now = self.clock.now()
         for stored in self.catalog.in_phase("Experiment", RUNNING):
             name, spec = stored.resource.name, ExperimentSpec.model_validate(stored.resource.spec)
-            since = max(course_of(stored.status).shares(spec)[-1][0], self._last.get(name, 0))
+            since = max(
+                stored_experiment_state(stored.status).shares(spec)[-1][0], self._last.get(name, 0)
+            )
             if spec.adapt and now >= since + spec.adapt and self.adapt(name):
                 self._last[name] = now
                 return True
@@ -193,7 +198,11 @@ class Rollouts:
             progress = progress_of(stored.status)
             stage = stage_at(spec.rollout, progress.stage)
             since = max(progress.began, self._last.get(name, 0))
-            if stage and now >= since + max(stage.length // _LOOKS, _PAUSE) and self.check(name):
+            if (
+                stage
+                and now >= since + max(stage.length // _CHECKS_PER_STAGE, _MIN_INTERVAL)
+                and self.check(name)
+            ):
                 self._last[name] = now
                 return True
         return False
@@ -201,9 +210,9 @@ class Rollouts:
 
 def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
     """Closes runs whose process has died; returns whether there were any."""
-    before = platform.clock.now() - _TO_START
+    before = platform.clock.now() - _STARTUP_GRACE
     runs = [run for run in catalog.in_phase("Run", *OPEN) if run.updated_at < before]
-    silent = [run for run in runs if not is_at_work(platform.home.training / run.resource.name)]
+    silent = [run for run in runs if not is_run_active(platform.home.training / run.resource.name)]
     cluster = platform.cluster()
     if not silent or cluster is None:
         return False
@@ -214,6 +223,6 @@ def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
         run = catalog.get("Run", name)
         if run.status.phase in OPEN:  # it may have ended since it was listed
             catalog.set_status(
-                "Run", name, without_process(platform.home, platform.settings, run).status
+                "Run", name, close_lost_run(platform.home, platform.settings, run).status
             )
     return bool(lost)

@@ -6,18 +6,18 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 
-from tondo.app.automation.service.happenings import Happening, Log, Registry
+from tondo.app.automation.service.happenings import Registry, RuleEvent, RuleEventLog
 from tondo.app.catalog.cron import latest_time, times_after
-from tondo.app.catalog.resources import Condition, Status, Stored
-from tondo.app.catalog.selecting import Home, homes_of, is_pattern, selects
+from tondo.app.catalog.resources import Condition, Status, StoredResource
+from tondo.app.catalog.selecting import FamilyScope, family_scopes, is_pattern, rule_applies_to
 from tondo.app.catalog.specs import SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.monitoring.policy.retraining import WATCHING
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import DAY
 from tondo.features.system.clock import Clock
 
-PAGE = 2_000
+PAGE_SIZE = 2_000
 """The maximum number of events per rule and poll, so a bulk import cannot block the loop."""
 Key = tuple[str, int]
 
@@ -48,7 +48,7 @@ class Firing:
 
 
 @dataclass(frozen=True, slots=True)
-class Course:
+class RuleCursor:
     """A rule's cursor: the ``event`` log has been processed up to ``position``.
 
     For scheduled rules, ``position`` is the last scheduled time (UTC µs), and ``family`` is the
@@ -62,28 +62,28 @@ class Course:
     scope: str = ""
 
 
-News = tuple[Sequence[tuple[Happening, Course]], Course]
+EventPage = tuple[Sequence[tuple[RuleEvent, RuleCursor]], RuleCursor]
 """New events, each paired with the cursor after it, and the final cursor."""
 
 
 @dataclass(slots=True)
-class Feed:
+class RuleEventFeed:
     """Reads the event logs from each rule's cursor."""
 
     catalog: Catalog
     gallery: Registry
-    logs: Mapping[str, Log]
+    logs: Mapping[str, RuleEventLog]
     clock: Clock
     _seen: dict[tuple[Key, str], int] = field(default_factory=dict)
     _latest: dict[int, int] = field(default_factory=dict)
-    _pages: dict[tuple[int, int], Sequence[Happening]] = field(default_factory=dict)
-    _homes: Mapping[str, Home] = field(default_factory=dict)
+    _pages: dict[tuple[int, int], Sequence[RuleEvent]] = field(default_factory=dict)
+    _homes: Mapping[str, FamilyScope] = field(default_factory=dict)
 
     def renew(self) -> None:
         """Starts a new poll by clearing the pages that the rules share."""
         self._latest, self._pages, self._homes = {}, {}, {}
 
-    def start(self, rule: Stored, spec: RuleSpec, course: Course | None) -> int:
+    def start(self, rule: StoredResource, spec: RuleSpec, course: RuleCursor | None) -> int:
         """Returns the starting position for a rule that is new or has a new scope."""
         now = self.clock.now()
         since = min(rule.created_at if rule.generation == 1 else rule.updated_at, now)
@@ -92,14 +92,14 @@ class Feed:
         position = self.logs[spec.when].position_at(since, now)
         if course and course.event == spec.when:
             # Include events since the last poll, but not those that the old scope already skipped.
-            return max(course.position, self._seen.get((key_of(rule), spec.when), position))
+            return max(course.position, self._seen.get((rule_key(rule), spec.when), position))
         return position
 
-    def news(self, rule: Stored, spec: RuleSpec, cursor: Course) -> News:
+    def new_events(self, rule: StoredResource, spec: RuleSpec, cursor: RuleCursor) -> EventPage:
         """Returns the events after the cursor. Not used for drift rules."""
         if spec.when == SCHEDULE:
-            return self._times(rule, spec, cursor)
-        log, seen = self.logs[spec.when], self._seen.get((key_of(rule), spec.when), 0)
+            return self._scheduled_events(rule, spec, cursor)
+        log, seen = self.logs[spec.when], self._seen.get((rule_key(rule), spec.when), 0)
         after = max(cursor.position, seen)
         log_id = id(log)
         if log_id not in self._latest:
@@ -107,30 +107,32 @@ class Feed:
         if self._latest[log_id] <= after:
             return (), cursor
         if (log_id, after) not in self._pages:
-            self._pages[log_id, after] = log.after(after, PAGE)
+            self._pages[log_id, after] = log.after(after, PAGE_SIZE)
         page = self._pages[log_id, after]
         hits = [h for h in page if h.event == spec.when and self.selects(rule, spec, h.family)]
         end = page[-1].position if page else after
-        if len(page) < PAGE:
+        if len(page) < PAGE_SIZE:
             end = max(end, self._latest[log_id])  # the page may include newer entries
         news = [(happening, replace(cursor, position=happening.position)) for happening in hits]
         return news, replace(cursor, position=end)
 
-    def saw(self, rule: Stored, cursor: Course) -> None:
+    def mark_seen(self, rule: StoredResource, cursor: RuleCursor) -> None:
         """Stores a rule's position in memory, since not every position is persisted."""
-        key = key_of(rule), cursor.event
+        key = rule_key(rule), cursor.event
         self._seen[key] = max(cursor.position, self._seen.get(key, 0))
 
-    def selects(self, rule: Stored, spec: RuleSpec, family: str) -> bool:
+    def selects(self, rule: StoredResource, spec: RuleSpec, family: str) -> bool:
         """Returns whether a rule applies to a family."""
         project = rule.resource.project
         is_narrow = bool(spec.labels) or (project != "" and is_pattern(spec.given))
         if is_narrow and not self._homes:
             stored = self.catalog.list("Deployment", "ModelFamily", "Project")
-            self._homes = homes_of(each.resource for each in stored)
-        return selects(project, spec, family, self._homes.get(family, Home()))
+            self._homes = family_scopes(each.resource for each in stored)
+        return rule_applies_to(project, spec, family, self._homes.get(family, FamilyScope()))
 
-    def _times(self, rule: Stored, spec: RuleSpec, cursor: Course) -> News:
+    def _scheduled_events(
+        self, rule: StoredResource, spec: RuleSpec, cursor: RuleCursor
+    ) -> EventPage:
         """Returns one event per family for the latest scheduled time that is due."""
         now = self.clock.now()
         if cursor.position > now + DAY:  # the clock was wrong by more than a correction
@@ -143,37 +145,37 @@ class Feed:
             due = latest_time(spec.cron, spec.timezone, first, now)
         families = (name for name in self.gallery.families() if name > cursor.family)
         pending = [family for family in families if self.selects(rule, spec, family)]
-        text = f"was checked, as scheduled for {written(due)}"
+        text = f"was checked, as scheduled for {format_time(due)}"
         end = replace(cursor, position=due, family="")
         news = [
-            (Happening(0, due, SCHEDULE, family, text=text), replace(end, family=family))
-            for family in pending[:PAGE]
+            (RuleEvent(0, due, SCHEDULE, family, text=text), replace(end, family=family))
+            for family in pending[:PAGE_SIZE]
         ]
-        return news, end if len(pending) <= PAGE else news[-1][1]
+        return news, end if len(pending) <= PAGE_SIZE else news[-1][1]
 
 
-def key_of(rule: Stored) -> Key:
+def rule_key(rule: StoredResource) -> Key:
     """Returns a key that distinguishes a rule from earlier rules with the same name."""
     return rule.resource.name, rule.created_at
 
 
-def scope_of(rule: Stored, spec: RuleSpec) -> str:
+def scope_of(rule: StoredResource, spec: RuleSpec) -> str:
     """Serializes a rule's scope. An edited rule resumes if its scope is unchanged."""
     times, labels = (spec.cron, spec.timezone), sorted(spec.labels.items())
     return json.dumps([rule.resource.project, spec.given, labels, spec.when, *times])
 
 
-def course_of(rule: Stored) -> Course | None:
+def rule_cursor(rule: StoredResource) -> RuleCursor | None:
     """Returns the cursor in a rule's status, or None before the first poll."""
     detail = dict(rule.status.detail)
     if "event" not in detail:
         return None
     firing = detail.pop("firing", None)
-    return Course(**detail, firing=Firing(**firing) if firing else None)
+    return RuleCursor(**detail, firing=Firing(**firing) if firing else None)
 
 
 def status_of(
-    rule: Stored, before: Status, cursor: Course, now: int, *conditions: Condition
+    rule: StoredResource, before: Status, cursor: RuleCursor, now: int, *conditions: Condition
 ) -> Status:
     """Builds a rule's status from a cursor, replacing conditions of the same type."""
     detail = {name: value for name, value in asdict(cursor).items() if value is not None}

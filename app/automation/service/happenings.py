@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
-from tondo.app.alerts.service.book import AlertBook, Noted
+from tondo.app.alerts.service.book import AlertStore, StoredAlert
 from tondo.app.catalog import deployment_status
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import PHASE, Catalog, Event
@@ -22,7 +22,7 @@ class Registry(Gallery, Audit, Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Happening:
+class RuleEvent:
     """A log entry written ``at`` UTC µs. Rules ignore entries without an ``event``.
 
     ``version`` defaults to the family's newest version. ``alert`` is the alert kind.
@@ -38,18 +38,18 @@ class Happening:
 
 
 @dataclass(frozen=True, slots=True)
-class Log:
+class RuleEventLog:
     """An event log: ``latest()`` is its last position; ``after(position, limit)`` reads it."""
 
     latest: Callable[[], int]
-    after: Callable[[int, int], Sequence[Happening]]
+    after: Callable[[int, int], Sequence[RuleEvent]]
 
     def position_at(self, moment: int, now: int) -> int:
         """Returns the position of the last entry at or before ``moment`` (UTC µs).
 
         An entry that is dated after ``now`` was made before the clock was set back.
         """
-        latest, span = self.latest(), _SPAN
+        latest, span = self.latest(), _SEARCH_WINDOW
         while True:
             start = max(latest - span, 0)
             for entry in reversed(self.after(start, span)):
@@ -60,38 +60,41 @@ class Log:
             span *= 8
 
 
-_SPAN = 100
+_SEARCH_WINDOW = 100
 """The initial window when searching backward by time; the match is usually recent."""
 
 
-def logs_of(catalog: Catalog, gallery: Audit, alerts: AlertBook) -> Mapping[str, Log]:
+def event_logs(catalog: Catalog, gallery: Audit, alerts: AlertStore) -> Mapping[str, RuleEventLog]:
     """Maps each event type to the log that records it."""
 
-    def versions(after: int, limit: int) -> Sequence[Happening]:
-        return [_of_entry(entry) for entry in gallery.entries(after, limit)]
+    def versions(after: int, limit: int) -> Sequence[RuleEvent]:
+        return [_registry_event(entry) for entry in gallery.entries(after, limit)]
 
-    def phases(after: int, limit: int) -> Sequence[Happening]:
+    def phases(after: int, limit: int) -> Sequence[RuleEvent]:
         events = catalog.events("Deployment", after=after, limit=limit)
-        return [_of_phase(catalog, event) for event in events]
+        return [_rollout_event(catalog, event) for event in events]
 
-    def alert_events(after: int, limit: int) -> Sequence[Happening]:
-        return [_of_alert(catalog, alert) for alert in alerts.after(after, limit)]
+    def alert_events(after: int, limit: int) -> Sequence[RuleEvent]:
+        return [_alert_event(catalog, alert) for alert in alerts.after(after, limit)]
 
-    registry, changes = Log(gallery.position, versions), Log(catalog.position, phases)
+    registry, changes = (
+        RuleEventLog(gallery.position, versions),
+        RuleEventLog(catalog.position, phases),
+    )
     return {
         "version": registry,
         "labelled": registry,
         "champion": registry,
         "rolled_out": changes,
         "rolled_back": changes,
-        "alert": Log(alerts.position, alert_events),
+        "alert": RuleEventLog(alerts.position, alert_events),
     }
 
 
-def _of_entry(entry: AuditEntry) -> Happening:
-    happening, data = Happening(entry.position, entry.at), entry.data
-    if entry.action in _OF_VERSIONS:
-        event, text = _OF_VERSIONS[entry.action]
+def _registry_event(entry: AuditEntry) -> RuleEvent:
+    happening, data = RuleEvent(entry.position, entry.at), entry.data
+    if entry.action in _VERSION_EVENTS:
+        event, text = _VERSION_EVENTS[entry.action]
         family, _, number = entry.subject.rpartition(":")
         return replace(happening, event=event, family=family, version=int(number), text=text)
     if entry.action != "move_alias" or data["alias"] != CHAMPION:
@@ -102,11 +105,11 @@ def _of_entry(entry: AuditEntry) -> Happening:
     return replace(happening, event="champion", text="became champion", **fields)
 
 
-_OF_VERSIONS = {"create": ("version", "was registered"), "label": ("labelled", "was labelled")}
+_VERSION_EVENTS = {"create": ("version", "was registered"), "label": ("labelled", "was labelled")}
 
 
-def _of_phase(catalog: Catalog, event: Event) -> Happening:
-    happening = Happening(event.position, event.at)
+def _rollout_event(catalog: Catalog, event: Event) -> RuleEvent:
+    happening = RuleEvent(event.position, event.at)
     deployment, version = catalog.find("Deployment", event.name), event.data.get("version")
     if event.action != PHASE or version is None or deployment is None:
         return happening
@@ -126,8 +129,8 @@ def _of_phase(catalog: Catalog, event: Event) -> Happening:
     return replace(happening, event=kind, family=family, version=version, text=message)
 
 
-def _of_alert(catalog: Catalog, alert: Noted) -> Happening:
-    happening, (kind, _, name) = Happening(alert.id, alert.since), alert.resource.partition("/")
+def _alert_event(catalog: Catalog, alert: StoredAlert) -> RuleEvent:
+    happening, (kind, _, name) = RuleEvent(alert.id, alert.since), alert.resource.partition("/")
     stored = catalog.find(kind, name)
     if alert.kind not in CHOICES["alert"] or stored is None or "family" not in stored.resource.spec:
         return happening

@@ -11,21 +11,21 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from tondo.app.alerts.service.book import AlertBook
-from tondo.app.automation.service.actions import Actions, Train
+from tondo.app.alerts.service.book import AlertStore
+from tondo.app.automation.service.actions import RuleActions, Train
 from tondo.app.automation.service.feed import (
-    Course,
-    Feed,
     Firing,
     Key,
-    course_of,
-    key_of,
+    RuleCursor,
+    RuleEventFeed,
+    rule_cursor,
+    rule_key,
     scope_of,
     status_of,
 )
-from tondo.app.automation.service.happenings import Happening, Registry, logs_of
+from tondo.app.automation.service.happenings import Registry, RuleEvent, event_logs
 from tondo.app.catalog.conditions import evaluate
-from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.resources import Condition, Status, StoredResource
 from tondo.app.catalog.run_status import is_open
 from tondo.app.catalog.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
@@ -39,11 +39,11 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of, having
 
-_LONGEST = SECOND
+_POLL_BUDGET = SECOND
 """The time budget per poll. Remaining events wait, so the control loop is not blocked."""
-_KEPT = 100
+_CHECKPOINT_ENTRIES = 100
 """A rule's position is persisted after this many entries that do not match it."""
-_TRIES = 5
+_MAX_ATTEMPTS = 5
 """The maximum attempts per action. Failures during a platform outage do not count."""
 _FAILED = "failed"
 """Marks a failed action in the audit log; it does not count toward the rule's limits."""
@@ -56,8 +56,8 @@ class Rules:
 
     catalog: Catalog
     gallery: Registry
-    feed: Feed
-    act: Actions
+    feed: RuleEventFeed
+    act: RuleActions
     clock: Clock
     _specs: dict[tuple[Key, int], RuleSpec] = field(default_factory=dict)
     _earlier: dict[tuple[Key, int], Mapping[str, list[int]]] = field(default_factory=dict)
@@ -66,33 +66,33 @@ class Rules:
     def __call__(self) -> bool:
         """Returns whether a rule acted."""
         self.feed.renew()
-        self._until = self.clock.now() + _LONGEST
+        self._until = self.clock.now() + _POLL_BUDGET
         rules = self.catalog.list("Rule")
-        current = {(key_of(rule), rule.generation) for rule in rules}
+        current = {(rule_key(rule), rule.generation) for rule in rules}
         for cache in (self._specs, self._earlier):
             for key in cache.keys() - current:
                 del cache[key]
-        return sum([self._try(rule) for rule in rules]) > 0
+        return sum([self._try_poll(rule) for rule in rules]) > 0
 
-    def _try(self, rule: Stored) -> bool:
-        key = key_of(rule), rule.generation
+    def _try_poll(self, rule: StoredResource) -> bool:
+        key = rule_key(rule), rule.generation
         try:
             if key not in self._specs:
                 self._specs[key] = RuleSpec.model_validate(rule.resource.spec)
             spec = self._specs[key]
-            return spec.when != DRIFT and self._look(rule, spec)
+            return spec.when != DRIFT and self._poll(rule, spec)
         except Exception as error:  # one failure must not stop the other rules
             address = rule.resource.address
             _log.warning("%s will try again: %s", address, error, extra={"resource": address})
             return False
 
-    def _look(self, rule: Stored, spec: RuleSpec) -> bool:
+    def _poll(self, rule: StoredResource, spec: RuleSpec) -> bool:
         """Processes new events; returns whether the rule acted."""
-        rule, cursor = self._begin(rule, spec)
+        rule, cursor = self._load_cursor(rule, spec)
         has_acted = cursor.firing is not None
         if has_acted:
             rule, cursor = self._finish(rule, cursor)
-        events, end = self.feed.news(rule, spec, cursor)
+        events, end = self.feed.new_events(rule, spec, cursor)
         waited: tuple[Condition, ...] = ()
         for index, (event, reached) in enumerate(events):
             is_late = index > 0 and self.clock.now() >= self._until
@@ -105,33 +105,45 @@ class Rules:
                 has_acted, waited = True, ()
             else:
                 waited, cursor = (Condition(WAITED, True, spec.when, decision),), reached
-        stored = course_of(rule)
-        is_far = stored is None or end.position >= stored.position + _KEPT or spec.when == SCHEDULE
+        stored = rule_cursor(rule)
+        is_far = (
+            stored is None
+            or end.position >= stored.position + _CHECKPOINT_ENTRIES
+            or spec.when == SCHEDULE
+        )
         if waited or (is_far and end != stored):
             self._save(rule, end, *waited)
-        self.feed.saw(rule, end)
+        self.feed.mark_seen(rule, end)
         return has_acted
 
-    def _begin(self, rule: Stored, spec: RuleSpec) -> tuple[Stored, Course]:
+    def _load_cursor(
+        self, rule: StoredResource, spec: RuleSpec
+    ) -> tuple[StoredResource, RuleCursor]:
         """Loads the rule's cursor. After a scope change, only later events count."""
-        cursor, scope = course_of(rule), scope_of(rule, spec)
+        cursor, scope = rule_cursor(rule), scope_of(rule, spec)
         if cursor and rule.status.observed_generation == rule.generation:
             return rule, replace(cursor, scope=scope)
-        firing = cursor.firing if cursor and self._wants(rule, spec, cursor.firing) else None
+        firing = (
+            cursor.firing if cursor and self._still_applies(rule, spec, cursor.firing) else None
+        )
         if cursor and cursor.scope == scope:
             return self._save(rule, replace(cursor, firing=firing))
-        cursor = Course(spec.when, self.feed.start(rule, spec, cursor), firing=firing, scope=scope)
+        cursor = RuleCursor(
+            spec.when, self.feed.start(rule, spec, cursor), firing=firing, scope=scope
+        )
         text = "no matching event has happened yet"
         return self._save(rule, cursor, Condition(WAITED, True, spec.when, text))
 
-    def _wants(self, rule: Stored, spec: RuleSpec, firing: Firing | None) -> bool:
+    def _still_applies(self, rule: StoredResource, spec: RuleSpec, firing: Firing | None) -> bool:
         """Returns whether a pending action still applies after the rule was edited."""
         if firing is None or spec.dry_run:
             return False
         is_same = (spec.then, spec.alias) == (firing.then, firing.alias)
         return is_same and self.feed.selects(rule, spec, firing.family)
 
-    def _decide(self, rule: Stored, spec: RuleSpec, event: Happening) -> Firing | str | None:
+    def _decide(
+        self, rule: StoredResource, spec: RuleSpec, event: RuleEvent
+    ) -> Firing | str | None:
         """Returns the action for an event, or the reason to take none.
 
         Returns None while the version's run is active, because its gates are checked last.
@@ -140,14 +152,14 @@ class Rules:
             version = self._version(event)
             if is_open(self.catalog, version):
                 return None
-            return self._judge(rule, spec, event, version)
+            return self._evaluate(rule, spec, event, version)
         except Unavailable:
             raise
         except TondoError as error:
             return error.what
 
-    def _judge(
-        self, rule: Stored, spec: RuleSpec, event: Happening, version: ModelVersion
+    def _evaluate(
+        self, rule: StoredResource, spec: RuleSpec, event: RuleEvent, version: ModelVersion
     ) -> Firing | str:
         now, why = self.clock.now(), f"{version.name} {event.text}"
         if spec.only_if:
@@ -157,7 +169,7 @@ class Rules:
             if not outcome.holds:
                 return f"{why}, so only_if does not hold"
         limits = RetrainingPolicy(0, spec.cool_down, spec.budget, spec.budget_window)
-        if early := too_early(self._actions(rule, spec)[version.family], limits, now):
+        if early := too_early(self._action_times(rule, spec)[version.family], limits, now):
             return f"{why}, but {early}"
         if spec.dry_run:
             return f"{why}; it would {spec.then}, but this is a dry run"
@@ -172,7 +184,7 @@ class Rules:
             run=new_run_id(version.family),
         )
 
-    def _version(self, event: Happening) -> ModelVersion:
+    def _version(self, event: RuleEvent) -> ModelVersion:
         if event.version is not None:
             return self.gallery.get(event.family, event.version)
         newest = self.gallery.search(replace(having("family", event.family), limit=1))
@@ -193,9 +205,9 @@ class Rules:
             number = next(replaced, None)
         return None if number is None else self.gallery.get(version.family, number)
 
-    def _actions(self, rule: Stored, spec: RuleSpec) -> Mapping[str, list[int]]:
+    def _action_times(self, rule: StoredResource, spec: RuleSpec) -> Mapping[str, list[int]]:
         """Returns, by family, the action times (UTC µs) that count toward the limits."""
-        key = key_of(rule), rule.generation
+        key = rule_key(rule), rule.generation
         if key not in self._earlier:
             times = self._earlier[key] = defaultdict[str, list[int]](list)
             since = self.clock.now() - max(spec.cool_down, spec.budget_window)
@@ -208,52 +220,56 @@ class Rules:
         return self._earlier[key]
 
     def _fire(
-        self, rule: Stored, cursor: Course, firing: Firing, *conditions: Condition
-    ) -> tuple[Stored, Course]:
+        self, rule: StoredResource, cursor: RuleCursor, firing: Firing, *conditions: Condition
+    ) -> tuple[StoredResource, RuleCursor]:
         """Records a decision for auditing and crash recovery, then executes it."""
         cursor = replace(cursor, firing=firing)
-        rule = self._order(rule, cursor, firing.about, firing.then, firing.why, *conditions)
-        self._earlier[key_of(rule), rule.generation][firing.family].append(self.clock.now())
+        rule = self._save_with_audit(
+            rule, cursor, firing.about, firing.then, firing.why, *conditions
+        )
+        self._earlier[rule_key(rule), rule.generation][firing.family].append(self.clock.now())
         return self._finish(rule, cursor)
 
-    def _finish(self, rule: Stored, cursor: Course) -> tuple[Stored, Course]:
+    def _finish(
+        self, rule: StoredResource, cursor: RuleCursor
+    ) -> tuple[StoredResource, RuleCursor]:
         """Executes the pending action, unless it completed before a crash."""
         firing = cursor.firing
         assert firing is not None
         try:
             text = f"{firing.about}: {self.act(rule.resource, firing)}"
         except Exception as error:
-            return self._failed(rule, cursor, firing, error)
+            return self._handle_failure(rule, cursor, firing, error)
         condition = Condition(ACTED, True, firing.then, text)
         return self._save(rule, replace(cursor, firing=None), condition)
 
-    def _failed(
-        self, rule: Stored, cursor: Course, firing: Firing, error: Exception
-    ) -> tuple[Stored, Course]:
+    def _handle_failure(
+        self, rule: StoredResource, cursor: RuleCursor, firing: Firing, error: Exception
+    ) -> tuple[StoredResource, RuleCursor]:
         """Records a failed action, and re-raises the error if a retry may succeed."""
         what, hint = getattr(error, "what", str(error)), getattr(error, "hint", "")
         text, is_refused = f"{firing.about}: {what}", isinstance(error, TondoError)
         tries = firing.tries + (0 if isinstance(error, Unavailable) else 1)
-        if isinstance(error, Unavailable) or (not is_refused and tries < _TRIES):
+        if isinstance(error, Unavailable) or (not is_refused and tries < _MAX_ATTEMPTS):
             condition = Condition(ACTED, False, "TryingAgain", text, hint=hint)
             self._save(rule, replace(cursor, firing=replace(firing, tries=tries)), condition)
             raise error
         reason = "Refused" if is_refused else "Failed"
         condition = Condition(ACTED, False, reason, text, hint=hint)
         cursor = replace(cursor, firing=None)
-        if earlier := self._earlier.get((key_of(rule), rule.generation)):
+        if earlier := self._earlier.get((rule_key(rule), rule.generation)):
             del earlier[firing.family][-1:]
-        return self._order(rule, cursor, firing.about, _FAILED, what, condition), cursor
+        return self._save_with_audit(rule, cursor, firing.about, _FAILED, what, condition), cursor
 
-    def _order(
+    def _save_with_audit(
         self,
-        rule: Stored,
-        cursor: Course,
+        rule: StoredResource,
+        cursor: RuleCursor,
         subject: str,
         order: str,
         why: str,
         *conditions: Condition,
-    ) -> Stored:
+    ) -> StoredResource:
         """Saves the cursor together with an audit log entry."""
 
         def update(before: Status, now: int) -> Status:
@@ -262,16 +278,18 @@ class Rules:
         data = {"order": order, "of": subject, "reason": why}
         return self.catalog.order("Rule", rule.resource.name, update, rule.resource.address, data)
 
-    def _save(self, rule: Stored, cursor: Course, *conditions: Condition) -> tuple[Stored, Course]:
+    def _save(
+        self, rule: StoredResource, cursor: RuleCursor, *conditions: Condition
+    ) -> tuple[StoredResource, RuleCursor]:
         status = status_of(rule, rule.status, cursor, self.clock.now(), *conditions)
         return self.catalog.set_status("Rule", rule.resource.name, status), cursor
 
 
 def make_rules(platform: Platform, catalog: Catalog, gallery: Registry, train: Train) -> Rules:
     """Creates the rule engine for the process that owns the catalog and registry."""
-    clock, alerts = platform.clock, AlertBook(platform.home.alerts)
+    clock, alerts = platform.clock, AlertStore(platform.home.alerts)
     commands = ControlService(catalog, gallery, platform.table_sizes)
     is_heard = platform.settings.alerts.has_receiver
-    act = Actions(catalog, gallery, commands, alerts, train, clock, is_heard)
-    feed = Feed(catalog, gallery, logs_of(catalog, gallery, alerts), clock)
+    act = RuleActions(catalog, gallery, commands, alerts, train, clock, is_heard)
+    feed = RuleEventFeed(catalog, gallery, event_logs(catalog, gallery, alerts), clock)
     return Rules(catalog, gallery, feed, act, clock)

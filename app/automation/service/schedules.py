@@ -17,7 +17,7 @@ from tondo.app.automation.policy.schedules import (
     decide_by_time,
 )
 from tondo.app.catalog.cron import times_after
-from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.resources import Condition, Status, StoredResource
 from tondo.app.catalog.run_status import (
     FAILED,
     LOST,
@@ -25,11 +25,11 @@ from tondo.app.catalog.run_status import (
     PENDING,
     SUCCEEDED,
     UNCHANGED,
-    ended,
     failure_detail,
+    final_status,
     message_of,
-    record,
     run_status,
+    save_run,
 )
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
@@ -38,7 +38,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
-from tondo.app.times import read_moment, written
+from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.library import resolve
 from tondo.training.gallery import Gallery, read_reference
 
@@ -60,18 +60,18 @@ class Schedules:
         training = [each for each in self.catalog.list("Schedule") if each.resource.spec["family"]]
         return sum(self._try(each, quotas) for each in training) > 0
 
-    def _try(self, schedule: Stored, quotas: TrainingQuotas) -> bool:
+    def _try(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
         try:
             return self._look(schedule, quotas)
         except TondoError as error:
-            status = refused(schedule.status, "Training", error, self.platform.clock.now())
+            status = error_status(schedule.status, "Training", error, self.platform.clock.now())
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
-    def _look(self, schedule: Stored, quotas: TrainingQuotas) -> bool:
+    def _look(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.platform.clock.now()
         by = f"{schedule.resource.address}: "  # also the runs of its backfills
-        family_runs = self.catalog.starting("Run", f"{spec.family}-")
+        family_runs = self.catalog.list_by_prefix("Run", f"{spec.family}-")
         runs = [run for run in family_runs if str(run.resource.spec.get("why", "")).startswith(by)]
         runs.sort(key=lambda run: run.created_at)
         running = next((run.resource.name for run in runs if run.status.phase in OPEN), "")
@@ -80,7 +80,7 @@ class Schedules:
         decision = decide_by_time(spec, due, running, now)
         is_timed = not isinstance(decision, Wait)
         if isinstance(decision, Wait) and not running:
-            decision = self._by_changes(spec, started, decision, now)
+            decision = self._check_changes(spec, started, decision, now)
         if isinstance(decision, Begin) and (quota_error := quotas.over(spec.family)):
             decision, is_timed = Wait(quota_error), False
         if is_timed:
@@ -97,14 +97,14 @@ class Schedules:
             quotas.renew()
         return run is not None
 
-    def _by_changes(
-        self, spec: ScheduleSpec, runs: Sequence[Stored], waits: Wait, now: int
+    def _check_changes(
+        self, spec: ScheduleSpec, runs: Sequence[StoredResource], waits: Wait, now: int
     ) -> Decision:
         if not (spec.new_data or spec.upstream):
             return waits
         last_started = runs[-1].created_at if runs else None
         trained_at = max((r.created_at for r in runs if message_of(r) != LOST), default=None)
-        changes = self._tables(spec, runs) if spec.new_data else {}
+        changes = self._table_change_times(spec, runs) if spec.new_data else {}
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
                 if (at := _changed_at(gallery, name)) is not None:
@@ -113,7 +113,9 @@ class Schedules:
         is_both = isinstance(decision, Wait) and spec.cron
         return Wait(f"{waits.why}; {decision.why}") if is_both else decision
 
-    def _tables(self, spec: ScheduleSpec, runs: Sequence[Stored]) -> dict[str, int]:
+    def _table_change_times(
+        self, spec: ScheduleSpec, runs: Sequence[StoredResource]
+    ) -> dict[str, int]:
         """Returns when each of the model's input tables last changed."""
         family = self.catalog.get("ModelFamily", spec.family).resource
         plan = resolve(self.platform.library(), str(family.spec["service"]))
@@ -125,7 +127,9 @@ class Schedules:
                 changes[table] = max(times)
         return changes
 
-    def _record(self, schedule: Stored, spec: ScheduleSpec, why: str, now: int) -> Stored:
+    def _record(
+        self, schedule: StoredResource, spec: ScheduleSpec, why: str, now: int
+    ) -> StoredResource:
         name = new_run_id(spec.family)
         run_spec = {
             "model": spec.family,
@@ -134,9 +138,9 @@ class Schedules:
             "why": f"{schedule.resource.address}: {why}",
         }
         status = run_status(PENDING, "its job is starting", now, {"by": schedule.resource.address})
-        return record(self.catalog, name, run_spec, status)
+        return save_run(self.catalog, name, run_spec, status)
 
-    def _start(self, schedule: Stored, spec: ScheduleSpec, run: Stored) -> None:
+    def _start(self, schedule: StoredResource, spec: ScheduleSpec, run: StoredResource) -> None:
         name = run.resource.name
         try:
             origin = self.catalog.get("ModelFamily", spec.family).resource.origin
@@ -153,21 +157,23 @@ class Schedules:
             self.start(request)
         except Exception as error:
             what = f"its job did not start: {getattr(error, 'what', error)}"
-            status = ended(run, FAILED, what, self.platform.clock.now(), **failure_detail(error))
+            status = final_status(
+                run, FAILED, what, self.platform.clock.now(), **failure_detail(error)
+            )
             self.catalog.set_status("Run", name, status)
 
 
-def due_time(schedule: Stored, spec: ScheduleSpec, now: int) -> int | None:
+def due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | None:
     """Returns the next unprocessed scheduled time. An edited schedule restarts from now."""
     if not spec.cron:
         return None
     time = schedule.status.detail.get("next")
     if time and schedule.status.observed_generation == schedule.generation:
-        return read_moment(time)
+        return parse_time(time)
     return next(times_after(spec.cron, spec.timezone, now), None)
 
 
-def refused(before: Status, activity: str, error: TondoError, now: int) -> Status:
+def error_status(before: Status, activity: str, error: TondoError, now: int) -> Status:
     """Returns a schedule's status after an error, preserving its run information."""
     old = before.condition(activity)
     new = Condition(activity, bool(old and old.status), "Refused", error.what, hint=error.hint)
@@ -176,11 +182,11 @@ def refused(before: Status, activity: str, error: TondoError, now: int) -> Statu
 
 
 def _status(
-    schedule: Stored,
+    schedule: StoredResource,
     decision: Decision,
     due: int | None,
     running: str,
-    finished: Sequence[Stored],
+    finished: Sequence[StoredResource],
     now: int,
 ) -> Status:
     """Builds a schedule's status: its activity, last result and skipped runs."""
@@ -197,7 +203,7 @@ def _status(
     if missed is not None and not isinstance(decision, Begin):
         conditions.append(missed)
     detail: dict[str, Any] = {
-        "next": None if due is None else written(due),
+        "next": None if due is None else format_time(due),
         "run": running or None,
         "lastRun": last.resource.name if last else None,
         "lastResult": last.status.phase if last else None,

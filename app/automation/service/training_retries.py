@@ -6,8 +6,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.catalog.resources import Stored
-from tondo.app.catalog.run_status import FAILED, PENDING, ended, failure_detail, record, run_status
+from tondo.app.catalog.resources import StoredResource
+from tondo.app.catalog.run_status import (
+    FAILED,
+    PENDING,
+    failure_detail,
+    final_status,
+    run_status,
+    save_run,
+)
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.retries import backoff
@@ -18,7 +25,7 @@ from tondo.features.durations import HOUR, MINUTE
 
 ATTEMPTS = 6
 """The number of consecutive transient failures after which retries stop."""
-_RETRY, _LONGEST_PAUSE = 2 * MINUTE, HOUR
+_MIN_BACKOFF, _MAX_BACKOFF = 2 * MINUTE, HOUR
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,16 +43,16 @@ class TrainingRetries:
         ]
         has_started = False
         for family in sorted({run.resource.spec["model"] for run in failed}):
-            run = self._due(family)
+            run = self._run_to_retry(family)
             starter = run and self._starter(run)
             if run and starter and not TrainingQuotas(self.platform).over(family):
-                self._repeat(run, starter)
+                self._retry(run, starter)
                 has_started = True
         return has_started
 
-    def _due(self, family: str) -> Stored | None:
+    def _run_to_retry(self, family: str) -> StoredResource | None:
         """Returns the family's latest run if it is due for a retry."""
-        candidates = self.catalog.starting("Run", f"{family}-")
+        candidates = self.catalog.list_by_prefix("Run", f"{family}-")
         runs = [run for run in candidates if run.resource.spec["model"] == family]
         runs.sort(key=lambda run: run.created_at, reverse=True)
         attempt = (runs[0].resource.spec.get("why"), FAILED, True)
@@ -61,10 +68,10 @@ class TrainingRetries:
             attempts += 1
         if not 0 < attempts < ATTEMPTS:
             return None
-        due = runs[0].status.detail["at"] + backoff(attempts - 1, _RETRY, _LONGEST_PAUSE)
+        due = runs[0].status.detail["at"] + backoff(attempts - 1, _MIN_BACKOFF, _MAX_BACKOFF)
         return runs[0] if self.platform.clock.now() >= due else None
 
-    def _starter(self, run: Stored) -> Stored | None:
+    def _starter(self, run: StoredResource) -> StoredResource | None:
         """The schedule or rule that started a run, unless it was changed or deleted since."""
         kind, _, name = str(run.status.detail.get("by")).partition("/")
         starter = self.catalog.find(kind, name) if kind in ("Rule", "Schedule") else None
@@ -73,11 +80,11 @@ class TrainingRetries:
         events = self.catalog.events(kind, name, since=run.created_at + 1)
         return None if any(event.action in ("create", "update") for event in events) else starter
 
-    def _repeat(self, failed: Stored, starter: Stored) -> None:
+    def _retry(self, failed: StoredResource, starter: StoredResource) -> None:
         spec, by, now = failed.resource.spec, starter.resource.address, self.platform.clock.now
         name = new_run_id(spec["model"])
         status = run_status(PENDING, f"retrying {failed.resource.name}", now(), {"by": by})
-        run = record(self.catalog, name, {**spec, "job": job_of(name)}, status)
+        run = save_run(self.catalog, name, {**spec, "job": job_of(name)}, status)
         try:
             origin = self.catalog.get("ModelFamily", spec["model"]).resource.origin
             request = RunRequest(
@@ -94,5 +101,5 @@ class TrainingRetries:
         except Exception as error:
             what = f"its job did not start: {getattr(error, 'what', error)}"
             self.catalog.set_status(
-                "Run", name, ended(run, FAILED, what, now(), **failure_detail(error))
+                "Run", name, final_status(run, FAILED, what, now(), **failure_detail(error))
             )

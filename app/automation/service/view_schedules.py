@@ -6,16 +6,16 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from tondo.app.automation.policy.schedules import Begin, Wait, decide_by_time
-from tondo.app.automation.service.schedules import due_time, refused
+from tondo.app.automation.service.schedules import due_time, error_status
 from tondo.app.catalog.cron import times_after
-from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.resources import Condition, Status, StoredResource
 from tondo.app.catalog.run_status import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.retries import backoff
-from tondo.app.times import read_moment, written
+from tondo.app.times import format_time, parse_time
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.system.clock import Clock
 
@@ -44,17 +44,17 @@ class ViewSchedules:
         """Starts the jobs that are due, oldest first; returns whether any started."""
         schedules = [s for s in self.catalog.list("Schedule") if s.resource.spec.get("view")]
         schedules.sort(key=lambda schedule: schedule.status.detail.get("next") or "")
-        return sum(map(self._try, schedules)) > 0
+        return sum(map(self._try_reconcile, schedules)) > 0
 
-    def _try(self, schedule: Stored) -> bool:
+    def _try_reconcile(self, schedule: StoredResource) -> bool:
         try:
-            return self._look(schedule)
+            return self._reconcile(schedule)
         except TondoError as error:
-            status = refused(schedule.status, _BUSY, error, self.clock.now())
+            status = error_status(schedule.status, _BUSY, error, self.clock.now())
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
-    def _look(self, schedule: Stored) -> bool:
+    def _reconcile(self, schedule: StoredResource) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
         busy = schedule.status.condition(_BUSY)
         was_busy = busy is not None and busy.status
@@ -72,10 +72,13 @@ class ViewSchedules:
         is_busy = is_busy or isinstance(decision, Begin)
         phase = _BUSY if is_busy else "Waiting"
         conditions = [Condition(_BUSY, is_busy, phase, decision.why), *([last] if last else [])]
-        detail: dict[str, Any] = {"next": due and written(due), "lastResult": last and last.reason}
+        detail: dict[str, Any] = {
+            "next": due and format_time(due),
+            "lastResult": last and last.reason,
+        }
         if retries:
             detail |= {
-                "retry": None if is_busy or retry is None else written(retry),
+                "retry": None if is_busy or retry is None else format_time(retry),
                 "retries": retries,
             }
         dated = tuple(condition.since(schedule.status, now) for condition in conditions)
@@ -84,7 +87,7 @@ class ViewSchedules:
         return isinstance(decision, Begin)
 
 
-def _last_run(schedule: Stored, view: str, outcome: Outcome | None) -> Condition | None:
+def _last_run(schedule: StoredResource, view: str, outcome: Outcome | None) -> Condition | None:
     """Returns the last job's condition; ``outcome`` is set if a job just finished."""
     if outcome is None:
         return schedule.status.condition("LastRunSucceeded")
@@ -93,10 +96,10 @@ def _last_run(schedule: Stored, view: str, outcome: Outcome | None) -> Condition
     return Condition("LastRunSucceeded", not failure, reason, text)
 
 
-def _retry(schedule: Stored, outcome: Outcome | None, now: int) -> tuple[int | None, int]:
+def _retry(schedule: StoredResource, outcome: Outcome | None, now: int) -> tuple[int | None, int]:
     """Returns the next retry time (UTC µs) and the number of consecutive transient failures."""
     detail = schedule.status.detail
     retries = int(detail.get("retries", 0))
     if outcome is None:
-        return read_moment(detail["retry"]) if detail.get("retry") else None, retries
+        return parse_time(detail["retry"]) if detail.get("retry") else None, retries
     return (now + backoff(retries, MINUTE, HOUR), retries + 1) if outcome.transient else (None, 0)

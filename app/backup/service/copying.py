@@ -19,20 +19,20 @@ import lmdb
 import orjson
 
 from tondo.app.errors import BadInput, DamagedData, NotFound
-from tondo.app.times import written
+from tondo.app.times import format_time
 
 HOME = "home"
 """The subfolder of a backup that holds the copied files."""
-RECORD, DIGESTS = "backup.json", "SHA256SUMS"
+BACKUP_MANIFEST, DIGESTS = "backup.json", "SHA256SUMS"
 _FORMAT = 1
 _CONTENT_ADDRESSED = frozenset({"artifacts", "snapshots"})
 """Folders whose files are immutable and must be copied byte for byte."""
-_LEFT_OUT = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
+_EXCLUDED = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
 """Caches and locks."""
 _TEMPORARY = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 
 
-class Copied(NamedTuple):
+class CopiedFile(NamedTuple):
     """The digest and size of a copied file.
 
     ``is_new`` is false for a hard link. ``is_whole`` is false for an unreadable database, which is
@@ -57,7 +57,7 @@ class Copier:
     target: Path
     earlier: Path | None
     digests: Mapping[str, str]
-    copied: dict[str, Copied] = field(default_factory=dict)
+    copied: dict[str, CopiedFile] = field(default_factory=dict)
 
     def copy(self, name: str, *, databases: bool = True) -> None:
         """Copies a file or a whole folder, skipping files whose copy is up to date.
@@ -76,9 +76,11 @@ class Copier:
                 return
             copy.unlink()
         copy.parent.mkdir(parents=True, exist_ok=True)
-        self.copied[path] = self._linked(file, path, copy) or copy_whole(file, path, copy)
+        self.copied[path] = self._link_unchanged(file, path, copy) or copy_consistently(
+            file, path, copy
+        )
 
-    def _linked(self, file: Path, path: str, copy: Path) -> Copied | None:
+    def _link_unchanged(self, file: Path, path: str, copy: Path) -> CopiedFile | None:
         """Hard-links an unchanged file to its previous backup, or returns None."""
         if self.earlier is None or path not in self.digests or _is_database(path):
             return None
@@ -89,10 +91,10 @@ class Copier:
             os.link(previous, copy)
         except OSError:  # the file is gone, or the file system has no hard links
             return None
-        return Copied(self.digests[path], copy.stat().st_size, is_new=False)
+        return CopiedFile(self.digests[path], copy.stat().st_size, is_new=False)
 
 
-def copy_whole(file: Path, path: str, copy: Path) -> Copied:
+def copy_consistently(file: Path, path: str, copy: Path) -> CopiedFile:
     """Takes a consistent copy of a file. ``path`` is relative to the home."""
     is_whole = True
     if _is_database(path):
@@ -111,12 +113,12 @@ def copy_whole(file: Path, path: str, copy: Path) -> Copied:
     with copy.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
         os.fsync(stream.fileno())
-    return Copied(digest, copy.stat().st_size, is_whole=is_whole)
+    return CopiedFile(digest, copy.stat().st_size, is_whole=is_whole)
 
 
 def files_in(root: Path, name: str) -> Iterator[str]:
     """Yields the relative paths to back up under ``name``, a file or a folder."""
-    if name in _LEFT_OUT:
+    if name in _EXCLUDED:
         return
     if not (root / name).is_dir():
         yield name
@@ -157,7 +159,7 @@ def _copy_lmdb(file: Path, copy: Path) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class BackupManifest:
     """A backup's start time (RFC 3339) and the external stores that it does not cover."""
 
     at: str
@@ -165,36 +167,40 @@ class Record:
     format: int = _FORMAT
 
 
-def stamp(timestamp: int) -> str:
+def file_timestamp(timestamp: int) -> str:
     """Formats a timestamp (UTC µs) for use in a file name."""
-    return written(timestamp).replace(":", "-")
+    return format_time(timestamp).replace(":", "-")
 
 
-def write_record(folder: Path, record: Record, copied: Mapping[str, Copied]) -> None:
+def write_backup_manifest(
+    folder: Path, record: BackupManifest, copied: Mapping[str, CopiedFile]
+) -> None:
     """Writes the digests in ``sha256sum`` format, then the manifest."""
     lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied.items()))
     with (folder / DIGESTS).open("w") as file:
         file.writelines(lines)
-    (folder / RECORD).write_bytes(orjson.dumps(asdict(record), option=orjson.OPT_INDENT_2))
+    (folder / BACKUP_MANIFEST).write_bytes(orjson.dumps(asdict(record), option=orjson.OPT_INDENT_2))
 
 
-def read_record(folder: Path) -> Record:
+def read_backup_manifest(folder: Path) -> BackupManifest:
     """Reads a backup's manifest. Raises DamagedData, or BadInput if its format is too new."""
     try:
-        data = orjson.loads((folder / RECORD).read_bytes())
+        data = orjson.loads((folder / BACKUP_MANIFEST).read_bytes())
         if data["format"] > _FORMAT:
             raise BadInput(f"{folder} was made by a newer release", "Upgrade Tondo to restore it.")
-        return Record(data["at"], tuple(data["elsewhere"]), data["format"])
+        return BackupManifest(data["at"], tuple(data["elsewhere"]), data["format"])
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise DamagedData(f"{folder} has no readable {RECORD}", "Use another backup.") from error
+        raise DamagedData(
+            f"{folder} has no readable {BACKUP_MANIFEST}", "Use another backup."
+        ) from error
 
 
 def read_digests(folder: Path) -> dict[str, str]:
     """Returns a backup's file digests, keyed by path relative to the home."""
-    return digests_in((folder / DIGESTS).read_text())
+    return parse_digests((folder / DIGESTS).read_text())
 
 
-def digests_in(text: str) -> dict[str, str]:
+def parse_digests(text: str) -> dict[str, str]:
     """Parses the contents of a SHA256SUMS file into digests keyed by path."""
     pairs = (line.partition(f"  {HOME}/") for line in text.split("\n") if line)
     return {path: digest for digest, _, path in pairs}
@@ -202,16 +208,16 @@ def digests_in(text: str) -> dict[str, str]:
 
 def backups_in(folder: Path) -> list[Path]:
     """The backups in a folder, oldest first."""
-    return sorted(_complete(folder.iterdir())) if folder.is_dir() else []
+    return sorted(_complete_backups(folder.iterdir())) if folder.is_dir() else []
 
 
-def backup_at(path: Path) -> Path:
+def find_backup(path: Path) -> Path:
     """Returns the backup at a path, or the latest backup inside it. Raises NotFound."""
-    backups = [*backups_in(path), *_complete([path])]
+    backups = [*backups_in(path), *_complete_backups([path])]
     if not backups:
         raise NotFound(f"no backup found in {path}", "Create one: tondo backup FOLDER")
     return backups[-1]
 
 
-def _complete(folders: Iterable[Path]) -> Iterator[Path]:
-    return (f for f in folders if not f.name.startswith(".") and (f / RECORD).is_file())
+def _complete_backups(folders: Iterable[Path]) -> Iterator[Path]:
+    return (f for f in folders if not f.name.startswith(".") and (f / BACKUP_MANIFEST).is_file())

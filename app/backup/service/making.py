@@ -17,30 +17,30 @@ from pathlib import Path
 
 from tondo.app.backup.service.copying import (
     HOME,
+    BackupManifest,
     Copier,
-    Record,
     backups_in,
+    file_timestamp,
     read_digests,
-    stamp,
-    write_record,
+    write_backup_manifest,
 )
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG
 from tondo.features.system.clock import Clock
-from tondo.features.system.progress import Advance
-from tondo.serving.prediction_logs.spool import holding
+from tondo.features.system.progress import ProgressCallback
+from tondo.serving.prediction_logs.spool import lock_spool
 from tondo.training.gallery import SqliteGallery
 from tondo.training.gallery.lock import WriterLock
 
-LEFT = ".part-"
+PARTIAL_PREFIX = ".part-"
 """The name prefix of incomplete backup folders."""
-_REFERRING = ("control", "llm", "keys", "gallery", "stream", "online")
+_COPY_ORDER = ("control", "llm", "keys", "gallery", "stream", "online")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Backup:
     elsewhere: tuple[str, ...]
 
 
-def back_up(platform: Platform, folder: Path, keep: int | None, report: Advance) -> Backup:
+def back_up(platform: Platform, folder: Path, keep: int | None, report: ProgressCallback) -> Backup:
     """Creates a backup in a folder atomically, and deletes all but the latest ``keep``.
 
     Deletes nothing if a file was damaged, because an older backup may have an intact copy. Raises
@@ -69,8 +69,8 @@ def back_up(platform: Platform, folder: Path, keep: int | None, report: Advance)
     if folder.resolve().is_relative_to(home):
         raise BadInput(f"{folder} is inside the home", "Use a folder on another disk.")
     folder.mkdir(parents=True, exist_ok=True)
-    with alone(folder):
-        backup = _made(platform, home, folder, report)
+    with lock_backup_folder(folder):
+        backup = _create_backup(platform, home, folder, report)
         if keep is not None and not backup.damaged:
             for old in backups_in(folder)[:-keep]:
                 shutil.rmtree(old)
@@ -86,21 +86,23 @@ def existing_home(platform: Platform) -> Path:
 
 
 @contextmanager
-def alone(folder: Path) -> Iterator[None]:
+def lock_backup_folder(folder: Path) -> Iterator[None]:
     """Locks a backup folder, and deletes partial backups left by a killed process."""
     lock = WriterLock(folder / ".lock", "tondo backup")
     try:
-        for leftover in folder.glob(f"{LEFT}*"):
+        for leftover in folder.glob(f"{PARTIAL_PREFIX}*"):
             shutil.rmtree(leftover)
         yield
     finally:
         lock.release()
 
 
-def _made(platform: Platform, home: Path, folder: Path, report: Advance) -> Backup:
+def _create_backup(
+    platform: Platform, home: Path, folder: Path, report: ProgressCallback
+) -> Backup:
     now = platform.clock.now()
-    destination = folder / stamp(now)
-    staging = folder / f"{LEFT}{destination.name}"
+    destination = folder / file_timestamp(now)
+    staging = folder / f"{PARTIAL_PREFIX}{destination.name}"
     staging.mkdir(mode=0o700)  # it contains API keys
     try:
         (staging / HOME).mkdir()
@@ -109,9 +111,9 @@ def _made(platform: Platform, home: Path, folder: Path, report: Advance) -> Back
         copier = Copier(home, staging / HOME, latest and latest / HOME, digests)
         copy_home(platform, copier, report)
         damaged = sorted(path for path, copy in copier.copied.items() if not copy.is_whole)
-        damaged += _altered(Home(staging / HOME), platform.clock)
-        record = Record(written(now), tuple(_elsewhere(platform.settings)))
-        write_record(staging, record, copier.copied)
+        damaged += _integrity_errors(Home(staging / HOME), platform.clock)
+        record = BackupManifest(format_time(now), tuple(_external_data(platform.settings)))
+        write_backup_manifest(staging, record, copier.copied)
         staging.rename(destination)
     except (OSError, sqlite3.Error) as error:
         raise Unavailable(
@@ -130,7 +132,7 @@ def _made(platform: Platform, home: Path, folder: Path, report: Advance) -> Back
     )
 
 
-def copy_home(platform: Platform, copier: Copier, report: Advance) -> None:
+def copy_home(platform: Platform, copier: Copier, report: ProgressCallback) -> None:
     """Takes a consistent copy of a home."""
     home = platform.home
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)
@@ -138,12 +140,12 @@ def copy_home(platform: Platform, copier: Copier, report: Advance) -> None:
         report("files", number, len(names))
         copier.copy(name, databases=False)
     report("databases", 0, 0)
-    for name in filter(names.__contains__, _REFERRING):
+    for name in filter(names.__contains__, _COPY_ORDER):
         copier.copy(name)
     has_files = (home.lake / CATALOG).exists()
     with platform.lake().keeping_files() if has_files else nullcontext():
         # Predictions are either in the lake or on their way there.
-        with holding(home.spool) if home.spool.exists() else nullcontext():
+        with lock_spool(home.spool) if home.spool.exists() else nullcontext():
             copier.copy("run/serving.json")
             copier.copy("run/predictions")
             copier.copy("lake/catalog.db")
@@ -153,7 +155,7 @@ def copy_home(platform: Platform, copier: Copier, report: Advance) -> None:
             copier.copy(name)
 
 
-def _altered(copy: Home, clock: Clock) -> Iterator[str]:
+def _integrity_errors(copy: Home, clock: Clock) -> Iterator[str]:
     """Verifies the audit logs of the catalog and the model registry, and yields any errors."""
     for path, store_class in ((copy.catalog, Catalog), (copy.gallery, SqliteGallery)):
         try:
@@ -164,7 +166,7 @@ def _altered(copy: Home, clock: Clock) -> Iterator[str]:
             yield f"{path.name}: {error}"
 
 
-def _elsewhere(settings: Settings) -> Iterator[str]:
+def _external_data(settings: Settings) -> Iterator[str]:
     """Describes the data on external servers, which a backup does not include."""
     if settings.state.url:
         yield "resources, model versions and tables: in PostgreSQL and at storage.url"

@@ -20,10 +20,10 @@ from typing import Any, cast
 import orjson
 
 from tondo.app.audit.results import AuditedAction
-from tondo.app.audit.service.log import is_decided
-from tondo.app.audit.service.rows import later_outcomes, of_entry, of_event, with_trainers
+from tondo.app.audit.service.log import is_deliberate_change
+from tondo.app.audit.service.rows import entry_row, event_row, later_outcomes, with_trainers
 from tondo.app.backup.results import LostChange
-from tondo.app.backup.service.copying import Record
+from tondo.app.backup.service.copying import BackupManifest
 from tondo.app.backup.service.restoring import report_row
 from tondo.app.control.service import KEY
 from tondo.app.installation.audit_log.entries import (
@@ -32,11 +32,11 @@ from tondo.app.installation.audit_log.entries import (
     INTERRUPTED,
     NOT_RECORDED,
     RUNNING,
-    Change,
+    AuditChange,
 )
-from tondo.app.installation.audit_log.record import PLATFORM, settle
+from tondo.app.installation.audit_log.record import PLATFORM, flush_audit_log
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit
 from tondo.training.gallery import Audit
@@ -52,35 +52,36 @@ _identity = attrgetter("at", "actor", "action", "kind", "name")
 """The fields that identify an entry before and after it is carried over."""
 
 
-def carry_over(home: Platform, backup: Platform, record: Record) -> list[LostChange]:
+def carry_over(home: Platform, backup: Platform, record: BackupManifest) -> list[LostChange]:
     """Appends the audit entries that only ``home`` has to the restored copy, ``backup``.
 
     Returns rows for the restore report. Damaged entries are skipped, because rehashing would make
     them look genuine. Raises OSError.
     """
     with suppress(*_UNREADABLE):
-        settle(home, is_final=True)
+        flush_audit_log(home, is_final=True)
     logged, is_intact = _read_log(home.home.changes)
     backed_up = Counter(map(_identity, _read_log(backup.home.changes)[0]))
-    decisions = list[Change]()
+    decisions = list[AuditChange]()
     for read in (_catalog_entries, _registry_entries):
         with suppress(*_UNREADABLE):  # the restore report lists unreadable stores
             backed_up.update(map(_identity, read(backup)))
             decisions += read(home)
-    new_changes = list(_without(logged, backed_up))
+    new_changes = list(_missing_changes(logged, backed_up))
     note = (
-        f"{_UNDONE} {written(home.clock.now())}{', except on servers' if record.elsewhere else ''}"
+        f"{_UNDONE} "
+        f"{format_time(home.clock.now())}{', except on servers' if record.elsewhere else ''}"
     )
-    entries = sorted([*new_changes, *_without(decisions, backed_up)], key=attrgetter("at"))
-    _append(backup.home.changes, [_marked(each, note) for each in entries])
+    entries = sorted([*new_changes, *_missing_changes(decisions, backed_up)], key=attrgetter("at"))
+    _append(backup.home.changes, [_mark_undone(each, note) for each in entries])
     damaged = [] if is_intact else [home.home.changes.name]
     damaged += _copy_gateway_logs(home, backup)
     return list(_summary(new_changes, damaged))
 
 
-def _summary(new_changes: list[Change], damaged: list[str]) -> Iterator[LostChange]:
+def _summary(new_changes: list[AuditChange], damaged: list[str]) -> Iterator[LostChange]:
     """Yields one report row per subject and action, with the time of the latest change."""
-    groups = defaultdict[tuple[str, str, str], list[Change]](list)
+    groups = defaultdict[tuple[str, str, str], list[AuditChange]](list)
     for change in new_changes:
         is_lost = _UNDONE not in change.reason  # or else an earlier restore has reported it
         is_backup = (change.kind, change.name) == (PLATFORM, "backup")
@@ -94,7 +95,9 @@ def _summary(new_changes: list[Change], damaged: list[str]) -> Iterator[LostChan
         yield report_row("audit log", log, "damaged; some entries are only in the former home")
 
 
-def _without(changes: Iterable[Change], backed_up: Counter[Any]) -> Iterator[Change]:
+def _missing_changes(
+    changes: Iterable[AuditChange], backed_up: Counter[Any]
+) -> Iterator[AuditChange]:
     """Yields the changes that are not in ``backed_up``.
 
     Compares by content, because positions diverge after a restore.
@@ -106,15 +109,15 @@ def _without(changes: Iterable[Change], backed_up: Counter[Any]) -> Iterator[Cha
             yield change
 
 
-def _marked(change: Change, note: str) -> Change:
+def _mark_undone(change: AuditChange, note: str) -> AuditChange:
     if change.kind in _NOT_UNDONE or change.outcome not in _EFFECTIVE or _UNDONE in change.reason:
         return change
     return replace(change, reason="; ".join(filter(None, (change.reason, note))))
 
 
-def _read_log(path: Path) -> tuple[list[Change], bool]:
+def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
     """Returns the entries with a valid chained hash, and whether the whole log is valid."""
-    changes, is_intact, previous_hash = list[Change](), True, "0" * 64
+    changes, is_intact, previous_hash = list[AuditChange](), True, "0" * 64
     try:
         lines = path.read_bytes().split(b"\n")[:-1]  # a crash may have left half a line
     except OSError as error:
@@ -124,7 +127,7 @@ def _read_log(path: Path) -> tuple[list[Change], bool]:
             data = orjson.loads(line)
             expected, previous_hash = chained_line(previous_hash, data["record"])[0], data["hash"]
             if expected == previous_hash:
-                changes.append(Change(**data["record"]))
+                changes.append(AuditChange(**data["record"]))
                 continue
         except (ValueError, LookupError, TypeError):
             pass
@@ -132,30 +135,34 @@ def _read_log(path: Path) -> tuple[list[Change], bool]:
     return changes, is_intact
 
 
-def _catalog_entries(platform: Platform) -> list[Change]:
+def _catalog_entries(platform: Platform) -> list[AuditChange]:
     with platform.catalog() as catalog:
         events = catalog.events()
         outcomes = later_outcomes(events, catalog.list("Rule"))
-    return [_change(*of_event(e, outcomes.get(e.position, ""))) for e in events if is_decided(e)]
+    return [
+        _change(*event_row(e, outcomes.get(e.position, "")))
+        for e in events
+        if is_deliberate_change(e)
+    ]
 
 
-def _registry_entries(platform: Platform) -> list[Change]:
+def _registry_entries(platform: Platform) -> list[AuditChange]:
     with platform.gallery() as gallery:
         entries = list(cast(Audit, gallery).entries())
     # Only the actor comes from the catalog, which may be what is damaged.
     with suppress(*_UNREADABLE), platform.catalog() as catalog:
         entries = with_trainers(catalog, entries)
-    return [_change(*of_entry(entry)) for entry in entries]
+    return [_change(*entry_row(entry)) for entry in entries]
 
 
-def _change(at: int, row: AuditedAction) -> Change:
+def _change(at: int, row: AuditedAction) -> AuditChange:
     kind, _, name = row["subject"].partition("/") if "/" in row["subject"] else ("", "", "")
     outcome = INTERRUPTED if row["outcome"] == RUNNING else row["outcome"]
-    change = Change(at, row["actor"], row["action"], kind, name or row["subject"], row["what"])
-    return replace(change, outcome=outcome, reason=row["reason"]).cleaned()
+    change = AuditChange(at, row["actor"], row["action"], kind, name or row["subject"], row["what"])
+    return replace(change, outcome=outcome, reason=row["reason"]).sanitize()
 
 
-def _append(path: Path, changes: list[Change]) -> None:
+def _append(path: Path, changes: list[AuditChange]) -> None:
     if not changes:
         return
     path.parent.mkdir(exist_ok=True)

@@ -17,29 +17,29 @@ import orjson
 from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import (
     HOME,
-    Record,
-    backup_at,
+    BackupManifest,
+    file_timestamp,
+    find_backup,
+    read_backup_manifest,
     read_digests,
-    read_record,
-    stamp,
 )
 from tondo.app.backup.service.erased import undone_erasures
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
 from tondo.app.installation.audit_log.record import PLATFORM, record_failure, recorded_changes
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery.port import Audit
 
-CarryOver = Callable[[Platform, Platform, Record], Sequence[LostChange]]
+CarryOver = Callable[[Platform, Platform, BackupManifest], Sequence[LostChange]]
 """Copies a home's newer audit entries into a restored backup, and summarizes them."""
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoreResult:
     """The result of a restore.
 
     ``former`` is where the previous home was moved, if there was one. ``lost`` lists the changes
@@ -47,40 +47,42 @@ class Restored:
     """
 
     folder: Path
-    record: Record
+    record: BackupManifest
     former: Path | None
     lost: Sequence[LostChange]
 
 
-def restore(platform: Platform, place: Path, report: Advance, carry_over: CarryOver) -> Restored:
+def restore(
+    platform: Platform, place: Path, report: ProgressCallback, carry_over: CarryOver
+) -> RestoreResult:
     """Replaces the home with a backup, or with the latest backup in a folder.
 
     The current home is renamed. Raises Conflict if the platform is running and DamagedData if the
     backup is corrupt; in both cases nothing is changed.
     """
-    folder = backup_at(place)
-    record, home = read_record(folder), platform.home.root.absolute()
+    folder = find_backup(place)
+    record, home = read_backup_manifest(folder), platform.home.root.absolute()
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
     staging = home.with_name(f".{home.name}.restoring")
     shutil.rmtree(staging, ignore_errors=True)
     try:
         staging.mkdir(mode=0o700, parents=True)
-        copy_checked(folder, staging, report)
+        copy_and_verify(folder, staging, report)
         _keep_keys(home, staging)
-        lost = _later(platform, staging, folder, carry_over) if home.exists() else []
-        former = _exchanged(home, staging, platform.clock.now())
+        lost = _lost_changes(platform, staging, folder, carry_over) if home.exists() else []
+        former = _swap_home(home, staging, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
     finally:
         shutil.rmtree(staging, ignore_errors=True)
-    return Restored(folder, record, former, lost)
+    return RestoreResult(folder, record, former, lost)
 
 
 _HINT = "Check the disk. If the home is a mounted disk, set TONDO_HOME to a folder on it."
 
 
-def backup_places(platform: Platform) -> list[str]:
+def backup_locations(platform: Platform) -> list[str]:
     """Returns the backup paths and URLs from the audit log, oldest first."""
     changes = (c for c in recorded_changes(platform) if (c.kind, c.name) == (PLATFORM, "backup"))
     # A failed restore's location may be a typo, or hold someone else's backups.
@@ -89,7 +91,7 @@ def backup_places(platform: Platform) -> list[str]:
 
 
 @contextmanager
-def failed_restore_on_record(platform: Platform, location: str) -> Iterator[None]:
+def audit_failed_restore(platform: Platform, location: str) -> Iterator[None]:
     """Records a failed or canceled restore in the current home's audit log."""
     try:
         yield
@@ -100,7 +102,7 @@ def failed_restore_on_record(platform: Platform, location: str) -> Iterator[None
         raise
 
 
-def copy_checked(folder: Path, staging: Path, report: Advance) -> None:
+def copy_and_verify(folder: Path, staging: Path, report: ProgressCallback) -> None:
     """Copies a backup's files. Raises DamagedData if a file is missing or corrupt."""
     digests = read_digests(folder)
     for number, (path, digest) in enumerate(digests.items()):
@@ -137,12 +139,12 @@ def _remove(path: Path) -> None:
         path.unlink(missing_ok=True)
 
 
-def _exchanged(home: Path, staging: Path, now: int) -> Path | None:
+def _swap_home(home: Path, staging: Path, now: int) -> Path | None:
     """Swaps in the restored home. Returns the old home's new path, or None if it was empty."""
     if not home.exists() or not any(home.iterdir()):
         staging.rename(home)
         return None
-    former = home.with_name(f"{home.name}.before-{stamp(now)}")
+    former = home.with_name(f"{home.name}.before-{file_timestamp(now)}")
     home.rename(former)
     try:
         staging.rename(home)
@@ -152,17 +154,19 @@ def _exchanged(home: Path, staging: Path, now: int) -> Path | None:
     return former
 
 
-def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) -> list[LostChange]:
+def _lost_changes(
+    platform: Platform, copy: Path, backup: Path, carry_over: CarryOver
+) -> list[LostChange]:
     """Lists the changes made since the backup, and adds them to the restored audit log.
 
     Unreadable stores are listed too.
     """
     restored = replace(platform, settings=platform.settings.model_copy(update={"home": copy}))
     comparisons: dict[str, Callable[[Platform, Platform], Iterator[LostChange]]] = {
-        "resources": _resources,
-        "registry": _registry,
-        "tables": _rows,
-        "events": _events,
+        "resources": _lost_resources,
+        "registry": _lost_registry_entries,
+        "tables": _lost_rows,
+        "events": _lost_events,
         "erasures": partial(_erasures, backup),
     }
     rows: list[LostChange] = []
@@ -171,27 +175,27 @@ def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) 
             rows += compare(platform, restored)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
             rows.append(report_row(name, "all", f"unknown, since they cannot be read: {error}"))
-    return [*rows, *carry_over(platform, restored, read_record(backup))]
+    return [*rows, *carry_over(platform, restored, read_backup_manifest(backup))]
 
 
 def report_row(what: str, name: str, change: str, at: int | None = None) -> LostChange:
     """Builds a row of the restore report. ``at`` is in UTC µs."""
-    return {"what": what, "name": name, "change": change, "at": written(at) if at else None}
+    return {"what": what, "name": name, "change": change, "at": format_time(at) if at else None}
 
 
-def _resources(current: Platform, restored: Platform) -> Iterator[LostChange]:
+def _lost_resources(current: Platform, restored: Platform) -> Iterator[LostChange]:
     with current.catalog() as catalog, restored.catalog() as former:
         for event in catalog.events(after=former.position()):
             yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
-def _registry(current: Platform, restored: Platform) -> Iterator[LostChange]:
+def _lost_registry_entries(current: Platform, restored: Platform) -> Iterator[LostChange]:
     with current.gallery() as gallery, restored.gallery() as former:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, former).position()):
             yield report_row("model", entry.subject, entry.action, entry.at)
 
 
-def _rows(current: Platform, restored: Platform) -> Iterator[LostChange]:
+def _lost_rows(current: Platform, restored: Platform) -> Iterator[LostChange]:
     former = _row_counts(restored.home.lake)
     for name, rows in _row_counts(current.home.lake).items():
         if rows != former.get(name, 0):
@@ -214,21 +218,21 @@ def _row_counts(lake: Path) -> Mapping[str, int]:
     return counts
 
 
-def _events(current: Platform, restored: Platform) -> Iterator[LostChange]:
+def _lost_events(current: Platform, restored: Platform) -> Iterator[LostChange]:
     is_on_server = current.settings.stream.log != "embedded"
     if is_on_server and any(
-        row["name"].startswith("Source/") for row in _resources(current, restored)
+        row["name"].startswith("Source/") for row in _lost_resources(current, restored)
     ):
         advice = "later events stay in the log: apply your current sources before tondo up"
         yield report_row("stream", "all", advice)
     for stream in sorted(current.home.log.glob("*/partitions")):
         name = stream.parent.name
-        new = _end(current, name) - _end(restored, name)
+        new = _event_count(current, name) - _event_count(restored, name)
         if new:
             yield report_row("stream", name, f"{new:+,} events")
 
 
-def _end(platform: Platform, stream: str) -> int:
+def _event_count(platform: Platform, stream: str) -> int:
     """Returns the total number of events ever appended to a stream."""
     partitions = platform.home.log / stream / "partitions"
     if not partitions.exists():

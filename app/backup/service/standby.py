@@ -15,20 +15,20 @@ from pathlib import Path
 
 from tondo.app.backup.service.copying import (
     DIGESTS,
-    Copied,
-    Record,
-    copy_whole,
-    digests_in,
+    BackupManifest,
+    CopiedFile,
+    copy_consistently,
+    file_timestamp,
     files_in,
-    stamp,
-    write_record,
+    parse_digests,
+    write_backup_manifest,
 )
-from tondo.app.backup.service.stored import FILES, backups_on, remove_old, store_record
+from tondo.app.backup.service.stored import FILES, list_remote_backups, remove_old, upload_manifest
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import moving
-from tondo.app.installation.settings import Settings, lacking_for_nodes
-from tondo.app.times import written
+from tondo.app.installation.other_nodes import home_ownership_lock
+from tondo.app.installation.settings import Settings, single_node_settings
+from tondo.app.times import format_time
 from tondo.features.system.files import atomic_write
 from tondo.features.system.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json
@@ -37,14 +37,14 @@ _FOLDERS = (
     *("checks", "control", "erasures", "keys", "llm", "reports", "runs"),
     *("statistics", "training-sets"),
 )
-_PLACE = "home"
+_STORAGE_PREFIX = "home"
 _log = logging.getLogger("tondo.standby")
 Stamp = tuple[tuple[int, int], ...]
 
 
 def is_kept(settings: Settings) -> bool:
     """Checks whether a standby copy is maintained, which requires all stores to be external."""
-    return bool(settings.storage.url) and not lacking_for_nodes(settings)
+    return bool(settings.storage.url) and not single_node_settings(settings)
 
 
 class Standby:
@@ -52,13 +52,13 @@ class Standby:
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._storage = _place(platform.settings)
+        self._storage = _standby_storage(platform.settings)
         self._stamps: dict[str, Stamp] = {}
-        self._copied: dict[str, Copied] = {}
+        self._copied: dict[str, CopiedFile] = {}
 
     def update(self) -> None:
         """Uploads the files that changed since the last call."""
-        stamps = dict(self._found())
+        stamps = dict(self._scan_files())
         if stamps == self._stamps:
             return
         files = {p: c for p, c in self._copied.items() if self._stamps[p] == stamps.get(p)}
@@ -68,28 +68,28 @@ class Standby:
                 with suppress(FileNotFoundError):  # it was removed a moment ago
                     files[path] = self._copy(path, stored, Path(scratch) / "file")
             now = self._platform.clock.now()
-            write_record(Path(scratch), Record(written(now), ()), files)
-            store_record(self._storage, stamp(now), Path(scratch))
+            write_backup_manifest(Path(scratch), BackupManifest(format_time(now), ()), files)
+            upload_manifest(self._storage, file_timestamp(now), Path(scratch))
         remove_old(self._storage, keep=1)
         self._copied = files
         self._stamps = {path: stamps[path] for path in files}
 
-    def _found(self) -> Iterator[tuple[str, Stamp]]:
+    def _scan_files(self) -> Iterator[tuple[str, Stamp]]:
         root = self._platform.home.root
         for folder in _FOLDERS:
             for path in files_in(root, folder) if (root / folder).exists() else ():
                 with suppress(FileNotFoundError):
                     yield path, _stamp(root / path)
 
-    def _copy(self, path: str, stored: Mapping[str, int], copy: Path) -> Copied:
-        copied = copy_whole(self._platform.home.root / path, path, copy)
+    def _copy(self, path: str, stored: Mapping[str, int], copy: Path) -> CopiedFile:
+        copied = copy_consistently(self._platform.home.root / path, path, copy)
         if stored.get(copied.digest) != copy.stat().st_size:
             self._storage.upload(copy, f"{FILES}/{copied.digest}")
         copy.unlink()
         return copied
 
 
-def at_home(home: str) -> Platform:
+def open_primary_platform(home: str) -> Platform:
     """Opens the platform for a process that needs the complete home.
 
     Ray starts these processes on the head node. After a failover, the first one downloads the
@@ -107,7 +107,7 @@ def take_over(home: Home, settings: Settings) -> str:
 
     Returns the copy's timestamp, or an empty string if there is no copy or none is needed.
     """
-    with moving(home):
+    with home_ownership_lock(home):
         if home.keys.exists() and not home.copied.exists():
             return ""
         at = _fetch(home, settings)
@@ -118,11 +118,13 @@ def take_over(home: Home, settings: Settings) -> str:
 
 
 def _fetch(home: Home, settings: Settings) -> str:
-    storage = _place(settings)
-    latest = next(iter(backups_on(storage)[-1:]), "")
+    storage = _standby_storage(settings)
+    latest = next(iter(list_remote_backups(storage)[-1:]), "")
     if not latest:
         return ""
-    for path, digest in digests_in((storage.read(f"{latest}/{DIGESTS}") or b"").decode()).items():
+    for path, digest in parse_digests(
+        (storage.read(f"{latest}/{DIGESTS}") or b"").decode()
+    ).items():
         file = home.root / path
         if not file.exists():
             file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -133,8 +135,8 @@ def _fetch(home: Home, settings: Settings) -> str:
     return latest
 
 
-def _place(settings: Settings) -> Storage:
-    return open_storage(settings.storage.url).at(_PLACE)
+def _standby_storage(settings: Settings) -> Storage:
+    return open_storage(settings.storage.url).at(_STORAGE_PREFIX)
 
 
 def _stamp(file: Path) -> Stamp:

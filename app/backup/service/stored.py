@@ -11,11 +11,17 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.backup.service.copying import DIGESTS, HOME, RECORD, digests_in, read_digests
+from tondo.app.backup.service.copying import (
+    BACKUP_MANIFEST,
+    DIGESTS,
+    HOME,
+    parse_digests,
+    read_digests,
+)
 from tondo.app.backup.service.making import Backup, back_up, existing_home
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
 
@@ -23,17 +29,19 @@ FILES = "files"
 _DISK = "file://"
 
 
-def is_stored(location: str) -> bool:
+def is_storage_url(location: str) -> bool:
     """Checks whether a location is an object storage URL rather than a local path."""
     return "://" in location and not location.startswith(_DISK)
 
 
-def on_disk(location: str) -> Path:
+def to_local_path(location: str) -> Path:
     """Converts a local path or ``file://`` URL to a Path."""
     return Path(location.removeprefix(_DISK))
 
 
-def back_up_to(platform: Platform, url: str, keep: int | None, report: Advance) -> Backup:
+def back_up_to_storage(
+    platform: Platform, url: str, keep: int | None, report: ProgressCallback
+) -> Backup:
     """Creates a backup in object storage; see ``back_up``.
 
     Needs disk space for a temporary copy next to the home. The folder must not be shared with
@@ -42,7 +50,7 @@ def back_up_to(platform: Platform, url: str, keep: int | None, report: Advance) 
     existing_home(platform)
     lock = WriterLock(platform.home.run / "backup.lock", "tondo backup")
     try:
-        with _beside_home(platform, "backup") as folder:
+        with _scratch_folder(platform, "backup") as folder:
             backup = back_up(platform, folder, None, report)
             storage, copy = open_storage(url.rstrip("/")), Path(backup.place)
             new_bytes = _upload(storage, copy, report)
@@ -54,16 +62,16 @@ def back_up_to(platform: Platform, url: str, keep: int | None, report: Advance) 
 
 
 @contextmanager
-def fetched(platform: Platform, url: str, report: Advance) -> Iterator[Path]:
+def download_backup(platform: Platform, url: str, report: ProgressCallback) -> Iterator[Path]:
     """Downloads a backup, or the latest backup under a URL, to a temporary folder.
 
     Raises NotFound if there is none.
     """
-    root, name = _located(url.rstrip("/"))
-    with _beside_home(platform, "fetched") as scratch:
+    root, name = _locate_backup(url.rstrip("/"))
+    with _scratch_folder(platform, "fetched") as scratch:
         folder = scratch / name
         folder.mkdir()
-        for part in (DIGESTS, RECORD):
+        for part in (DIGESTS, BACKUP_MANIFEST):
             content = root.read(f"{name}/{part}")
             if content is None:
                 raise DamagedData(f"the backup is missing {part}", "Use another backup.")
@@ -78,7 +86,7 @@ def fetched(platform: Platform, url: str, report: Advance) -> Iterator[Path]:
 
 
 @contextmanager
-def _beside_home(platform: Platform, name: str) -> Iterator[Path]:
+def _scratch_folder(platform: Platform, name: str) -> Iterator[Path]:
     """Yields an empty, private folder next to the home, and deletes it afterwards."""
     home = platform.home.root.absolute()
     folder = home.with_name(f".{home.name}.{name}")
@@ -90,7 +98,7 @@ def _beside_home(platform: Platform, name: str) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _upload(storage: Storage, folder: Path, report: Advance) -> int:
+def _upload(storage: Storage, folder: Path, report: ProgressCallback) -> int:
     """Uploads the missing files, then the manifest. Returns the number of new bytes."""
     sizes = storage.at(FILES).sizes()  # a killed upload leaves an empty file on Azure
     digests, new_bytes = read_digests(folder), 0
@@ -102,61 +110,65 @@ def _upload(storage: Storage, folder: Path, report: Advance) -> int:
             storage.upload(file, f"{FILES}/{digest}")
             sizes[digest] = size
             new_bytes += size
-    store_record(storage, folder.name, folder)
+    upload_manifest(storage, folder.name, folder)
     return new_bytes
 
 
-def store_record(storage: Storage, name: str, folder: Path) -> None:
+def upload_manifest(storage: Storage, name: str, folder: Path) -> None:
     """Uploads a backup's digests and manifest, which commits the backup."""
-    for part in (DIGESTS, RECORD):
+    for part in (DIGESTS, BACKUP_MANIFEST):
         storage.write(f"{name}/{part}", (folder / part).read_bytes())
 
 
-def replace_stored(storage: Storage, name: str, folder: Path, report: Advance) -> None:
+def replace_remote_backup(
+    storage: Storage, name: str, folder: Path, report: ProgressCallback
+) -> None:
     """Replaces a remote backup with a local one. A complete copy exists at every step."""
     _upload(storage, folder, report)
     _remove(storage, name)
-    store_record(storage, name, folder)
+    upload_manifest(storage, name, folder)
     _remove(storage, folder.name)
 
 
 def _remove(storage: Storage, name: str) -> None:
-    storage.remove(f"{name}/{RECORD}")
+    storage.remove(f"{name}/{BACKUP_MANIFEST}")
     storage.remove(name)
 
 
 def remove_old(storage: Storage, keep: int) -> None:
     """Deletes all but the latest ``keep`` backups, then any unreferenced files."""
-    if all(storage.read(f"{name}/{DIGESTS}") for name in backups_on(storage)[-keep:]):
-        for name in backups_on(storage)[:-keep]:
+    if all(storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)[-keep:]):
+        for name in list_remote_backups(storage)[:-keep]:
             _remove(storage, name)
         remove_unneeded(storage)
 
 
 def remove_unneeded(storage: Storage) -> None:
     """Deletes unreferenced files. Does nothing if a backup's file list is missing."""
-    listings = [storage.read(f"{name}/{DIGESTS}") for name in backups_on(storage)]
+    listings = [storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)]
     if not all(listings):
         return
-    needed = {digest for text in listings if text for digest in digests_in(text.decode()).values()}
+    needed = {
+        digest for text in listings if text for digest in parse_digests(text.decode()).values()
+    }
     for file in storage.at(FILES).found():
         if file.base_name not in needed:
             storage.remove(f"{FILES}/{file.base_name}")
 
 
-def _located(url: str) -> tuple[Storage, str]:
+def _locate_backup(url: str) -> tuple[Storage, str]:
     """Resolves a URL to a backup's parent folder and name."""
     parent, _, name = url.rpartition("/")
     root = open_storage(url)
-    if root.read(RECORD):
+    if root.read(BACKUP_MANIFEST):
         return open_storage(parent), name
-    names = backups_on(root)
+    names = list_remote_backups(root)
     if not names:
         raise NotFound(f"no backup found in {url}", f"Create one: tondo backup {url}")
     return root, names[-1]
 
 
-def backups_on(storage: Storage) -> list[str]:
+def list_remote_backups(storage: Storage) -> list[str]:
     """The names of all backups, oldest first."""
-    records = (file for file in storage.found() if file.base_name == RECORD and file.size)
+    records = (file for file in storage.found() if file.base_name == BACKUP_MANIFEST and file.size)
     return sorted(Path(file.path).parent.name for file in records)

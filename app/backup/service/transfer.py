@@ -6,17 +6,17 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.backup.service.copying import stamp
+from tondo.app.backup.service.copying import file_timestamp
 from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.installation.audit_log.record import PLATFORM, on_record
+from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
 from tondo.app.installation.compose import Platform, copy_tables
 from tondo.app.installation.home import Home
 from tondo.features.system.clock import Clock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
-def transfer(platform: Platform, report: Advance, *, back: bool) -> Path | None:
+def transfer(platform: Platform, report: ProgressCallback, *, back: bool) -> Path | None:
     """Copies tables, models and resources to the configured servers, or ``back`` to the home.
 
     Safe to rerun after an interruption. Returns the folder that the old local files were moved to.
@@ -35,26 +35,26 @@ def transfer(platform: Platform, report: Advance, *, back: bool) -> Path | None:
         _copy(platform, local_platform, report)
         return None
     _copy(local_platform, platform, report)
-    return _put_aside(local_platform.home, local_platform.clock)
+    return _archive_local_files(local_platform.home, local_platform.clock)
 
 
 _SERVERS = ("state", "storage")
 
 
-def _copy(source: Platform, target: Platform, report: Advance) -> None:
+def _copy(source: Platform, target: Platform, report: ProgressCallback) -> None:
     path = source.home.catalog
     source_db, target_db = source.database(path), target.database(path)
     if not source_db.exists():
         raise NotFound(f"no resources found in {source_db}", "Check the settings.")
     if target_db.exists():
         raise Conflict(f"{target_db} already contains resources", "Use an empty database.")
-    with on_record(source, PLATFORM, "state", "transfer", f"to {target_db}"):
+    with audit_attempt(source, PLATFORM, "state", "transfer", f"to {target_db}"):
         _copy_data(source, target, report)
         # This comes last: without resources, the target still looks empty.
         copy_catalog(source_db, target_db, source.clock)
 
 
-def _copy_data(source: Platform, target: Platform, report: Advance) -> None:
+def _copy_data(source: Platform, target: Platform, report: ProgressCallback) -> None:
     artifacts, digests = target.artifacts(), source.artifacts().digests()
     for number, digest in enumerate(digests):
         report("models", number, len(digests))
@@ -69,9 +69,9 @@ def _copy_data(source: Platform, target: Platform, report: Advance) -> None:
     source.copy_gallery(target)
 
 
-def _put_aside(home: Home, clock: Clock) -> Path:
+def _archive_local_files(home: Home, clock: Clock) -> Path:
     """Moves the files that are no longer used, so that no command reads them by mistake."""
-    archive = home.root / f"before-{stamp(clock.now())}"
+    archive = home.root / f"before-{file_timestamp(clock.now())}"
     for path in (home.artifacts, home.lake, home.gallery.parent, home.catalog):
         with suppress(FileNotFoundError):
             destination = archive / path.relative_to(home.root)

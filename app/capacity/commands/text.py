@@ -8,23 +8,24 @@ from tondo.app.capacity.service.nodes import Nodes
 from tondo.app.capacity.service.plan import Plan
 from tondo.app.capacity.service.prices import NodeType, Prices
 from tondo.app.capacity.service.workload import Workload
-from tondo.app.terminal.output import aligned, counted
+from tondo.app.terminal.output import align_columns, format_count
 
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")
 _UNKNOWN = "-"
-_OFTEN = 10
+_MAX_LOAD_AS_PERCENT = 10
 
 
 def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
     """Yields the report's lines: nodes, reads, storage, limits and measurements."""
     replicas = plan.replicas
     yield (
-        f"{load.predictions_per_s:,.0f} predictions/s, {counted(load.features, 'feature')} of "
-        f"{counted(load.views, 'view')}: {counted(replicas.number, 'replica')}, "
+        f"{load.predictions_per_s:,.0f} predictions/s, {format_count(load.features, 'feature')} of "
+        f"{format_count(load.views, 'view')}: {format_count(replicas.number, 'replica')}, "
         f"{replicas.cpu_us:,.0f} µs of CPU time for each prediction"
     )
     yield from _table("NODES", ["NUMBER", "EACH", "NEEDED", "PER MONTH", "DECIDED BY"], [
-        [row.kind, _spared(row), _size(prices.nodes[row.kind]), _needed(row),
+        [row.kind, _format_node_count(row), _size(prices.nodes[row.kind]),
+         _format_requirements(row),
          _price(cost, prices), row.decided_by]
         for row, cost in zip(plan.nodes, plan.monthly, strict=True)
     ])  # fmt: skip
@@ -35,7 +36,7 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
         f"days: {_price(plan.storage_monthly, prices)} per month"
     )
     yield from _table("BREAKS FIRST", ["LOAD", "BECAUSE", "WHAT TO DO"], [
-        [row.part, _filled(row.load), row.why, row.then if row.load > 1 else "nothing"]
+        [row.part, _format_utilization(row.load), row.why, row.then if row.load > 1 else "nothing"]
         for row in plan.limits
     ])  # fmt: skip
     yield from _table("MEASURED", ["VALUE", "BY"], [
@@ -45,7 +46,7 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
 
 def _table(name: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
     yield ""
-    yield from aligned([[name, *columns], *rows])
+    yield from align_columns([[name, *columns], *rows])
 
 
 def _reads(load: Workload, plan: Plan) -> list[list[str]]:
@@ -58,7 +59,7 @@ def _reads(load: Workload, plan: Plan) -> list[list[str]]:
     ]
 
 
-def _spared(nodes: Nodes) -> str:
+def _format_node_count(nodes: Nodes) -> str:
     return f"{nodes.number:,}" + (f" ({nodes.spare:,} spare)" if nodes.spare else "")
 
 
@@ -66,14 +67,14 @@ def _size(node: NodeType) -> str:
     return f"{node.cpus} CPUs, {node.memory_gb:g} GB, disk {node.disk_gb:g} GB"
 
 
-def _needed(nodes: Nodes) -> str:
+def _format_requirements(nodes: Nodes) -> str:
     """Formats the total cores and bytes required, or a dash if they were not measured."""
     parts = [f"{nodes.cpus:,.0f} cores"] if nodes.cpus else []
     return ", ".join([*parts, *([_bytes(nodes.bytes)] if nodes.bytes else [])]) or _UNKNOWN
 
 
-def _filled(load: float) -> str:
-    return f"{load:.0%}" if load < _OFTEN else f"{load:,.0f} times"
+def _format_utilization(load: float) -> str:
+    return f"{load:.0%}" if load < _MAX_LOAD_AS_PERCENT else f"{load:,.0f} times"
 
 
 def _price(cost: float | None, prices: Prices) -> str:

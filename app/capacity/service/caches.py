@@ -9,10 +9,10 @@ import numpy as np
 import numpy.typing as npt
 
 Array = npt.NDArray[np.float64]
-_SINGLE, _GROUPS = 10_000, 2_000
+_UNGROUPED_ENTITIES, _GROUPS = 10_000, 2_000
 
 
-def kept(rates: Array, life_s: Any) -> Array:
+def hit_probability(rates: Array, life_s: Any) -> Array:
     """Returns the probability that an entity is cached, given its request rate (1/s).
 
     An entry expires after ``life_s`` and is reloaded by the next read: λT ÷ (1 + λT).
@@ -36,8 +36,10 @@ class Popularity:
     @classmethod
     def zipf(cls, entities: int, exponent: float) -> Self:
         """Builds a distribution in which the n-th entity has weight n^-exponent."""
-        singles = np.arange(1, min(entities, _SINGLE) + 1, dtype=float)
-        ends = np.geomspace(_SINGLE, max(entities, _SINGLE), _GROUPS).round()
+        singles = np.arange(1, min(entities, _UNGROUPED_ENTITIES) + 1, dtype=float)
+        ends = np.geomspace(
+            _UNGROUPED_ENTITIES, max(entities, _UNGROUPED_ENTITIES), _GROUPS
+        ).round()
         edges = np.unique(ends) + 0.5
         counts = np.diff(edges)
         sums = _integral(edges[1:], exponent) - _integral(edges[:-1], exponent)
@@ -47,11 +49,13 @@ class Popularity:
 
     def hit_rate(self, rate: float, life_s: float) -> float:
         """Returns the cache hit rate at ``rate`` requests per second."""
-        return float((self.counts * self.shares * kept(self.shares * rate, life_s)).sum())
+        return float(
+            (self.counts * self.shares * hit_probability(self.shares * rate, life_s)).sum()
+        )
 
     def held(self, rate: float, life_s: float) -> float:
         """The number of entities in the cache."""
-        return float((self.counts * kept(self.shares * rate, life_s)).sum())
+        return float((self.counts * hit_probability(self.shares * rate, life_s)).sum())
 
 
 def _integral(end: Array, exponent: float) -> Array:

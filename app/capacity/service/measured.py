@@ -80,15 +80,15 @@ def _figures(report: Mapping[str, Any], source: str) -> dict[str, Figure]:
     """Extracts a report's positive numbers, skipping unmeasured (null) values."""
     return {
         name: Figure(name, float(value), source)
-        for name, value in _flat(report["values"], str(report.get("name")))
+        for name, value in _flatten(report["values"], str(report.get("name")))
         if isinstance(value, int | float) and not isinstance(value, bool) and value > 0
     }
 
 
-def _flat(values: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
+def _flatten(values: Mapping[str, Any], prefix: str) -> Iterator[tuple[str, Any]]:
     for key, value in values.items():
         name = f"{prefix}.{key}"
         if isinstance(value, dict):
-            yield from _flat(value, name)
+            yield from _flatten(value, name)
         else:
             yield name, value

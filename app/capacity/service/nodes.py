@@ -11,12 +11,12 @@ from tondo.app.capacity.service.measured import Measurements
 from tondo.app.capacity.service.prices import Kind, NodeType, Prices
 from tondo.app.capacity.service.serving import SHARED_CACHE_S, Replicas
 from tondo.app.capacity.service.workload import Workload
-from tondo.serving.capacity.autoscaling import SHARE
+from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
 GB, DAY_S = 1e9, 86_400
 _VERSIONS = 2
 """Versions stored per view: the current version, plus the previous or next."""
-_FULL = 0.5
+_MAX_DISK_UTILIZATION = 0.5
 """Maximum disk utilization, since compaction may double the space used."""
 _AGGREGATIONS = 5
 """The number of features per entity in the stream benchmark."""
@@ -51,7 +51,7 @@ def serving_nodes(
     process_bytes = measured["serving.replica_memory_bytes"]
     process_bytes += load.models * load.model_bytes / replicas.number
     idle_bytes = measured["demo.idle_memory_bytes"] + object_store_bytes
-    proxied_per_s = SHARE * 1e6 / measured["serving.haproxy_cpu_us_per_prediction"]
+    proxied_per_s = TARGET_LOAD * 1e6 / measured["serving.haproxy_cpu_us_per_prediction"]
     max_processes = {
         "CPU": node.cpus - 1.0,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
@@ -70,7 +70,7 @@ def _stream_workers(load: Workload, measured: Measurements) -> int:
     """Returns the number of stream workers needed, at one core each."""
     if not load.events_per_s:
         return 0
-    return math.ceil(load.events_per_s / (SHARE * measured["stream.events_per_cpu_s_json"]))
+    return math.ceil(load.events_per_s / (TARGET_LOAD * measured["stream.events_per_cpu_s_json"]))
 
 
 def cache_nodes(
@@ -85,7 +85,7 @@ def cache_nodes(
     size = cells * measured["online-store.redis_cache_5_views_bytes_per_cell"]
     cpus = load.predictions_per_s * replicas.reads.cache.server_us / 1e6
     memory = size / (prices.nodes["redis"].memory_gb * GB)
-    return _nodes("redis", {"CPU": cpus / SHARE, "memory": memory}, cpus, size)
+    return _nodes("redis", {"CPU": cpus / TARGET_LOAD, "memory": memory}, cpus, size)
 
 
 def store_nodes(
@@ -96,7 +96,10 @@ def store_nodes(
     Assumes that each quorum member bears the full cost of a read, and each replica the full cost of
     a write.
     """
-    node, number = prices.nodes["cassandra"], copies(load.node_availability, load.availability)
+    node, number = (
+        prices.nodes["cassandra"],
+        replication_factor(load.node_availability, load.availability),
+    )
     read_us = load.predictions_per_s * replicas.reads.store.server_us * (number // 2 + 1)
     write_us = load.events_per_s * measured["online-store.cassandra_cell_written_server_cpu_us"]
     cpus = (read_us + write_us * number) / 1e6
@@ -104,13 +107,13 @@ def store_nodes(
     scale = max(1.0, load.features / load.views / _AGGREGATIONS)
     entity_bytes = measured["stream.online_bytes_per_key"] * scale
     size = load.entities * load.views * entity_bytes * _VERSIONS * number
-    needed = {"CPU": cpus / SHARE / node.cpus, "disk": size / _disk(node)}
+    needed = {"CPU": cpus / TARGET_LOAD / node.cpus, "disk": size / _disk(node)}
     return _nodes("cassandra", needed | {f"{number} copies": number}, cpus, size)
 
 
 def log_nodes(load: Workload, prices: Prices) -> Nodes:
     """Sizes Kafka by disk space. Broker CPU usage was not measured."""
-    number = copies(load.node_availability, load.availability)
+    number = replication_factor(load.node_availability, load.availability)
     size = load.events_per_s * load.event_bytes * load.retention_days * DAY_S * number
     needed = {"disk": size / _disk(prices.nodes["kafka"]), f"{number} copies": number}
     return _nodes("kafka", needed, 0, size)
@@ -123,10 +126,10 @@ def _nodes(kind: Kind, needed: Mapping[str, float], cpus: float, size: float) ->
 
 
 def _disk(node: NodeType) -> float:
-    return _FULL * node.disk_gb * GB
+    return _MAX_DISK_UTILIZATION * node.disk_gb * GB
 
 
-def up(nodes: int, needed: int, each: float) -> float:
+def cluster_availability(nodes: int, needed: int, each: float) -> float:
     """Returns the probability that at least ``needed`` independently failing nodes are up."""
     if each >= 1:
         return 1.0
@@ -143,14 +146,14 @@ def up(nodes: int, needed: int, each: float) -> float:
 def spares(needed: int, uptime: float, availability: float) -> int:
     """Returns the minimum number of spare nodes that meets the availability target."""
     count = 0
-    while up(needed + count, needed, uptime) < availability:
+    while cluster_availability(needed + count, needed, uptime) < availability:
         count += 1
     return count
 
 
-def copies(uptime: float, availability: float) -> int:
+def replication_factor(uptime: float, availability: float) -> int:
     """Returns the smallest odd replication factor (3 or more) that meets the target."""
     number = 3
-    while up(number, number // 2 + 1, uptime) < availability:
+    while cluster_availability(number, number // 2 + 1, uptime) < availability:
         number += 2
     return number

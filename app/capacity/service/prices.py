@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from tondo.app.catalog.validation import validated
+from tondo.app.catalog.validation import validate_model
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIGS
 from tondo.features.values.yaml_text import read_yaml_text
@@ -65,7 +65,7 @@ def load_prices(file: Path | None = None) -> Prices:
             defaults[kind] = {**defaults[kind], **node} if is_part else node
         table |= overrides
     try:
-        return validated(Prices, table)
+        return validate_model(Prices, table)
     except ValidationError as error:
         detail = error.errors()[0]
         field_path = ".".join(str(part) for part in detail["loc"] if part != "[key]")

@@ -8,15 +8,15 @@ from dataclasses import dataclass
 from tondo.app.capacity.service.caches import Popularity
 from tondo.app.capacity.service.measured import Measurements
 from tondo.app.capacity.service.workload import Workload
-from tondo.serving.capacity.autoscaling import SHARE
+from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
 FEATURES, VIEWS = 28, 5
 """The number of features and views per prediction in the serving benchmark."""
 REPLICA_CACHE_S, SHARED_CACHE_S = 60.0, 300.0
 """The defaults of ``online.cache_s`` and ``online.shared_cache_s``."""
-_FEW, _MANY = 1, 5
+_MIN_VIEWS, _MAX_VIEWS = 1, 5
 """The number of views per request in the online store benchmarks."""
-_ROUNDS = 100
+_MAX_ITERATIONS = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,18 +59,18 @@ def plan_replicas(
     Each replica has ``model_bytes`` of memory for models.
     """
     min_replicas = max(1, math.ceil(load.models * load.model_bytes / model_bytes))
-    base, number = _answering_us(load, measured), min_replicas
-    for _ in range(_ROUNDS):
+    base, number = _prediction_cpu_us(load, measured), min_replicas
+    for _ in range(_MAX_ITERATIONS):
         reads = plan_reads(load, popularity, measured, number)
         cpu_us = base + reads.cache.client_us + reads.store.client_us
-        needed = max(min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / SHARE))
+        needed = max(min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD))
         if needed <= number:
             break
         number = needed
     return Replicas(number, cpu_us, reads)
 
 
-def _answering_us(load: Workload, measured: Measurements) -> float:
+def _prediction_cpu_us(load: Workload, measured: Measurements) -> float:
     """The CPU time of a prediction whose features are in the replica's cache.
 
     With fewer features or views than in the benchmark only the look-up is shorter; with more of
@@ -103,7 +103,7 @@ def _tier(name: str, views: int, missing: float, measured: Measurements) -> Tier
 
     def cost(side: str) -> float:
         few, many = (measured[f"{name}_{size}_{side}_cpu_us"] for size in ("1_view", "5_views"))
-        per_view_us = max(0.0, (many - few) / (_MANY - _FEW))
+        per_view_us = max(0.0, (many - few) / (_MAX_VIEWS - _MIN_VIEWS))
         return max(0.0, few - per_view_us) * read_by + per_view_us * views * missing
 
     return Tier(missing, read_by, cost("client"), cost("server"))

@@ -39,7 +39,7 @@ def up(
     if cluster is not None:
         if platform().settings.http.api != "off":
             note("open the console: tondo console")
-        variables = cluster.for_rays_commands.items()
+        variables = cluster.ray_cli_environment.items()
         exported = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
         note(f"for Ray's commands: export {exported}")
     if block:

@@ -5,13 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from tondo.app.catalog.deployment_status import STAGING, VALIDATING, Candidate, Progress, Replica
+from tondo.app.catalog.deployment_status import (
+    STAGING,
+    VALIDATING,
+    Candidate,
+    Replica,
+    RolloutProgress,
+)
 from tondo.app.deployments.policy.dedicated_replicas import Stage, next_stage, served_by
 from tondo.app.deployments.policy.rollout import split_of, stage_at
 from tondo.app.deployments.policy.state_machine import Deployment, advance, outage_of
 from tondo.app.experiments.policy.arms import ServedArms
-from tondo.serving.arms.split import CURRENT, Split, served_as
-from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
+from tondo.serving.arms.split import CURRENT, Split, serving_name
+from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +62,7 @@ class Observed:
     unknown.
     """
 
-    progress: Mapping[str, Progress] = field(default_factory=dict)
+    progress: Mapping[str, RolloutProgress] = field(default_factory=dict)
     targets: Mapping[str, Candidate | str] = field(default_factory=dict)
     pushed: tuple[Served, ...] = ()
     pushed_services: str = ""
@@ -112,8 +118,8 @@ class Remember:
     """Save a deployment's progress if the stored value still equals ``before``."""
 
     deployment: str
-    progress: Progress
-    before: Progress
+    progress: RolloutProgress
+    before: RolloutProgress
 
 
 Action = Validate | Push | StartActor | StopActor | MoveOwn | Remember
@@ -128,13 +134,13 @@ def reconcile(
     """
     by_name = sorted(desired.deployments, key=lambda each: each.name)
     owners = {each.model: each.name for each in reversed(by_name)}  # of several, the first by name
-    states: dict[str, Progress] = {}
+    states: dict[str, RolloutProgress] = {}
     for deployment in desired.deployments:
         target = observed.targets.get(deployment.name, f"{deployment.family} has no version yet")
         owner = owners[deployment.model]
         if owner != deployment.name:
             target = f"deployment {owner} already serves as {deployment.model}"
-        before = observed.progress.get(deployment.name, Progress())
+        before = observed.progress.get(deployment.name, RolloutProgress())
         after = advance(deployment, before, target, observed.replicas, now, staging_timeout)
         outage = outage_of(deployment.model, after, observed.replicas)
         states[deployment.name] = after if outage == after.outage else replace(after, outage=outage)
@@ -148,23 +154,27 @@ def reconcile(
             placement = served_by(deployment.model in dedicated, observed.own.get(deployment.model))
             states[deployment.name] = replace(states[deployment.name], apart=placement)
     return (
-        *_remember(states, observed),
-        *_validate(desired, states),
-        *_push(served, desired.services, observed),
-        *_own(dedicated, observed.own, {each.model: each.needs for each in reversed(by_name)}),
+        *_progress_actions(states, observed),
+        *_validate_actions(desired, states),
+        *_push_actions(served, desired.services, observed),
+        *_dedicated_replica_actions(
+            dedicated, observed.own, {each.model: each.needs for each in reversed(by_name)}
+        ),
         *map(StartActor, sorted(desired.actors - observed.actors)),
         *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
     )
 
 
-def _remember(states: Mapping[str, Progress], observed: Observed) -> Iterator[Action]:
+def _progress_actions(
+    states: Mapping[str, RolloutProgress], observed: Observed
+) -> Iterator[Action]:
     for name, progress in states.items():
-        before = observed.progress.get(name, Progress())
+        before = observed.progress.get(name, RolloutProgress())
         if before != progress:
             yield Remember(name, progress, before)
 
 
-def _validate(desired: Desired, states: Mapping[str, Progress]) -> Iterator[Action]:
+def _validate_actions(desired: Desired, states: Mapping[str, RolloutProgress]) -> Iterator[Action]:
     for deployment in desired.deployments:
         progress = states[deployment.name]
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
@@ -172,37 +182,41 @@ def _validate(desired: Desired, states: Mapping[str, Progress]) -> Iterator[Acti
             yield Validate(deployment.name, deployment.family, progress.target)
 
 
-def _push(models: tuple[Served, ...], services: str, observed: Observed) -> Iterator[Action]:
+def _push_actions(
+    models: tuple[Served, ...], services: str, observed: Observed
+) -> Iterator[Action]:
     is_pushed = (observed.pushed, observed.pushed_services) == (models, services)
     replicas = observed.replicas or ()
-    if not is_pushed or any(_differs(models, each, observed.generation) for each in replicas):
+    if not is_pushed or any(
+        _is_out_of_sync(models, each, observed.generation) for each in replicas
+    ):
         yield Push(models, services)
 
 
-def _own(
+def _dedicated_replica_actions(
     desired: frozenset[str], present: Mapping[str, Own] | None, needs: Mapping[str, Needs]
 ) -> Iterator[Action]:
     if present is None:
         return
     for model in sorted(desired | present.keys()):
-        needed, replicas = needs.get(model, NOTHING), present.get(model)
+        needed, replicas = needs.get(model, NO_RESOURCES), present.get(model)
         stage = next_stage(model in desired, replicas, needed)
         if stage is not None:
             # Running replicas keep their current resources until they stop.
             yield MoveOwn(model, stage, needed if replicas is None else replicas.needs)
 
 
-def _models(desired: Desired, states: Mapping[str, Progress]) -> tuple[Served, ...]:
+def _models(desired: Desired, states: Mapping[str, RolloutProgress]) -> tuple[Served, ...]:
     chosen: dict[str, tuple[Served, ...]] = {}
     for deployment in sorted(desired.deployments, key=lambda each: each.name, reverse=True):
         experiment = desired.arms.get(deployment.model)
-        if served := _served(deployment, states[deployment.name], experiment):
+        if served := _served_versions(deployment, states[deployment.name], experiment):
             chosen[deployment.model] = served
     return tuple(served for model in sorted(chosen) for served in chosen[model])
 
 
-def _served(
-    deployment: Deployment, progress: Progress, experiment: ServedArms | None
+def _served_versions(
+    deployment: Deployment, progress: RolloutProgress, experiment: ServedArms | None
 ) -> tuple[Served, ...]:
     """Returns the current version plus any rollout candidate or, failing that, experiment arms."""
     pushed, new, spec, tier = progress.pushed, progress.beside, deployment.rollout, deployment.tier
@@ -218,7 +232,7 @@ def _served(
             Served(name, v.version, v.digest, tier, label) for name, label, v in experiment.arms
         )
         return replace(current, split=split), *arms
-    name = served_as(deployment.model, stage.arm)
+    name = serving_name(deployment.model, stage.arm)
     candidate = Served(name, new.version, new.digest, tier, stage.arm)
     if progress.phase == STAGING:
         return current, candidate
@@ -227,7 +241,7 @@ def _served(
     return replace(current, split=split), candidate
 
 
-def _differs(models: Sequence[Served], replica: Replica, generation: int) -> bool:
+def _is_out_of_sync(models: Sequence[Served], replica: Replica, generation: int) -> bool:
     """Returns whether a replica's state differs from the last push or predates it.
 
     A model that it rejected with a reason does not count: pushing again would not help.

@@ -11,9 +11,9 @@ from collections.abc import Callable
 import psutil
 
 from tondo.app.cluster.service.head import haproxy_folder, is_starting
-from tondo.app.cluster.service.processes import end, processes_of
+from tondo.app.cluster.service.processes import processes_of, terminate_processes
 from tondo.app.errors import Unavailable
-from tondo.app.installation.audit_log.record import PLATFORM, on_record, settle
+from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt, flush_audit_log
 from tondo.app.installation.cluster import (
     Cluster,
     connect,
@@ -23,7 +23,7 @@ from tondo.app.installation.cluster import (
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 
 _STEPS = 3
@@ -32,7 +32,7 @@ _POLL_SECONDS = 0.1
 _LOG, _COUNTS = "the prediction log", "the counts of tondo slo"
 
 
-def down(platform: Platform, report: Advance) -> str:
+def down(platform: Platform, report: ProgressCallback) -> str:
     """Stops every process of the cluster; returns a summary, and any warnings.
 
     Raises Unavailable, naming the processes that did not stop.
@@ -41,26 +41,26 @@ def down(platform: Platform, report: Advance) -> str:
     if cluster is None:
         return "nothing to do: the platform is not running"
     try:
-        with on_record(platform, PLATFORM, "processes", "stop", required=False):
+        with audit_attempt(platform, PLATFORM, "processes", "stop", required=False):
             return _stop(platform, cluster, report)
     finally:
-        settle(platform, is_final=True)
+        flush_audit_log(platform, is_final=True)
 
 
-def _stop(platform: Platform, cluster: Cluster, report: Advance) -> str:
+def _stop(platform: Platform, cluster: Cluster, report: ProgressCallback) -> str:
     report("finishing work in flight", 0, _STEPS)
     is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
-    warnings = _finish(cluster, platform) if is_running else []
-    return "\n".join([_leave(platform.home, cluster, report), *warnings])
+    warnings = _drain(cluster, platform) if is_running else []
+    return "\n".join([_stop_or_detach(platform.home, cluster, report), *warnings])
 
 
-def _leave(home: Home, cluster: Cluster, report: Advance) -> str:
+def _stop_or_detach(home: Home, cluster: Cluster, report: ProgressCallback) -> str:
     """Stops Ray if the platform started it; returns a one-line summary."""
     if not cluster.owned:
         home.cluster.unlink(missing_ok=True)
         return f"down: left the cluster at {cluster.address}, which keeps running"
     report("stopping Ray", 1, _STEPS)
-    stopped_count = forget(home, cluster)
+    stopped_count = tear_down_cluster(home, cluster)
     report("done", _STEPS, _STEPS)
     return (
         f"down: {stopped_count} processes stopped"
@@ -87,7 +87,7 @@ def await_stop(home: Home) -> None:
     raise Unavailable("Ray exited unexpectedly", f"Read {home.ray_log}.")
 
 
-def _finish(cluster: Cluster, platform: Platform) -> list[str]:
+def _drain(cluster: Cluster, platform: Platform) -> list[str]:
     """Stops serving, flushes logs and SLO counts, and stops the control loop.
 
     Returns warnings about records that may be incomplete, and jobs that will be interrupted.
@@ -95,7 +95,7 @@ def _finish(cluster: Cluster, platform: Platform) -> list[str]:
     unsaved, open_jobs = [_LOG, _COUNTS], list[str]()
     # In a thread, because connecting to a head that dies meanwhile blocks forever inside Ray.
     request = threading.Thread(
-        target=_ask_to_finish, args=[cluster, platform, unsaved.remove, open_jobs], daemon=True
+        target=_run_shutdown_steps, args=[cluster, platform, unsaved.remove, open_jobs], daemon=True
     )
     request.start()
     while request.is_alive() and cluster.alive():
@@ -106,7 +106,7 @@ def _finish(cluster: Cluster, platform: Platform) -> list[str]:
     return [f"warning: {warning}" for warning in warnings]
 
 
-def _ask_to_finish(
+def _run_shutdown_steps(
     cluster: Cluster, platform: Platform, on_saved: Callable[[str], None], open_jobs: list[str]
 ) -> None:
     """Runs the graceful shutdown steps, continuing past any that fail.
@@ -114,22 +114,22 @@ def _ask_to_finish(
     Calls ``on_saved`` with the name of each log that was flushed, and appends the jobs that
     stopping Ray will interrupt to ``open_jobs``.
     """
-    from tondo.app.cluster.service.loop.on_ray import add_replica_counts, finish
+    from tondo.app.cluster.service.loop.on_ray import add_replica_counts, flush_and_stop
     from tondo.app.installation.jobs.ray_jobs import open_user_jobs, stop_chores
-    from tondo.app.slo.service.front_doors import has_reporting_doors, read_last_counts
-    from tondo.app.slo.service.ledger import LevelLedger
+    from tondo.app.slo.service.front_doors import has_reporting_proxies, read_last_counts
+    from tondo.app.slo.service.ledger import SloLedger
     from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):
         ray, places = connect(cluster), platform.settings.serving.places
-        levels, has_replica_counts = LevelLedger(platform.home.levels), False
+        levels, has_replica_counts = SloLedger(platform.home.levels), False
         with contextlib.suppress(Exception):
             stop_answering(places)
         with contextlib.suppress(Exception):
             has_replica_counts = add_replica_counts(
-                platform.clock, platform.settings, levels, has_reporting_doors()
+                platform.clock, platform.settings, levels, has_reporting_proxies()
             )
-        if finish(ray, places, remove=not cluster.owned):
+        if flush_and_stop(ray, places, remove=not cluster.owned):
             on_saved(_LOG)
         with contextlib.suppress(Exception):
             end_other_services()
@@ -144,15 +144,15 @@ def _ask_to_finish(
         disconnect()
 
 
-def forget(home: Home, cluster: Cluster) -> int:
+def tear_down_cluster(home: Home, cluster: Cluster) -> int:
     """Stops a cluster's remaining processes and removes its record; returns their number.
 
     Raises Unavailable, naming the processes that did not stop.
     """
     count = len(processes_of(cluster))
     if same_process(cluster.pid, cluster.started_at):
-        end([psutil.Process(cluster.pid)], _GRACE_SECONDS)
-    survivors = end(processes_of(cluster), grace_s=5.0)
+        terminate_processes([psutil.Process(cluster.pid)], _GRACE_SECONDS)
+    survivors = terminate_processes(processes_of(cluster), grace_s=5.0)
     if survivors:
         names = ", ".join(str(process.pid) for process in survivors)
         raise Unavailable(f"these processes did not stop: {names}", "Inspect them with ps.")

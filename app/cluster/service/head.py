@@ -13,20 +13,20 @@ from secrets import token_hex
 import psutil
 
 from tondo.app.access.keys import write_private
-from tondo.app.access.provider_secrets import put_aside
+from tondo.app.access.provider_secrets import save_provider_secrets
 from tondo.app.cluster.service.ports import free_port
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, quiet_ray
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CLUSTER_VARIABLE
-from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.ray_internals import HEAD_PROGRAM
 
 _START_SECONDS = 90.0
 _POLL_SECONDS = 0.1
 # Of a socket path's 97 characters, the folder, Ray's node id and the socket's name take 81.
-_LONGEST_TEMP = 15
-_STARTED = "This command will now block"
+_MAX_TEMP_DIR_LENGTH = 15
+_READY_MARKER = "This command will now block"
 _OVERRIDABLE = (
     "RAY_GRAFANA_HOST",
     "RAY_PROMETHEUS_HOST",
@@ -43,7 +43,7 @@ _START = ("start", "--head", "--block", "--disable-usage-stats")
 def haproxy_folder(cluster_id: str) -> Path:
     """Returns HAProxy's socket folder, outside the home to fit the 97-character path limit."""
     temp_dir = Path(tempfile.gettempdir())
-    parent = temp_dir if len(str(temp_dir)) < _LONGEST_TEMP else Path("/tmp")
+    parent = temp_dir if len(str(temp_dir)) < _MAX_TEMP_DIR_LENGTH else Path("/tmp")
     return parent / f"tondo-{cluster_id}"
 
 
@@ -54,7 +54,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
     # Do not inherit another cluster's address.
     excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
     home, training = platform.home, platform.settings.training
-    secrets = put_aside(home.gateway, home.provider_secrets, os.environ)
+    secrets = save_provider_secrets(home.gateway, home.provider_secrets, os.environ)
     withheld = secrets - set(training.variables.split(","))
     inherited = {
         name: value
@@ -70,7 +70,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         fallback_ports=(free_port(), free_port()),
     )
     return {
-        **importing_tondo(inherited),
+        **with_tondo_on_path(inherited),
         **serve_variables,
         **client_environment(),
         CLUSTER_VARIABLE: cluster_id,
@@ -164,7 +164,7 @@ def is_starting(log: Path, cluster: Cluster) -> bool:
 
 
 def _is_up(log: Path) -> bool:
-    return _STARTED in log.read_text(errors="replace")
+    return _READY_MARKER in log.read_text(errors="replace")
 
 
 def await_head(log: Path, cluster: Cluster) -> None:

@@ -7,7 +7,7 @@ import math
 from tondo.app.api.tracking.deployment import deploy_mlflow
 from tondo.app.check_failures import failure_of
 from tondo.app.errors import DamagedData
-from tondo.app.installation.cluster import Cluster, connected
+from tondo.app.installation.cluster import Cluster, require_connection
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import (
     GATEWAY,
@@ -39,7 +39,7 @@ def resume_services(platform: Platform) -> list[str]:
         return [f"warning: {error.what}. {error.hint}"]
     if not services:
         return []
-    cluster = connected(platform.cluster())
+    cluster = require_connection(platform.cluster())
     running = running_services()
     return [_resume(platform, cluster, each) for each in services if each not in running]
 

@@ -14,7 +14,7 @@ from tondo.app.installation.settings import Settings
 
 
 @dataclass(frozen=True, slots=True)
-class NeededPort:
+class RequiredPort:
     """A port that ``up`` will listen on, its purpose, and the variable that changes it."""
 
     port: int
@@ -23,29 +23,30 @@ class NeededPort:
     host: str = "127.0.0.1"
 
 
-def needed_ports(settings: Settings) -> tuple[NeededPort, ...]:
+def required_ports(settings: Settings) -> tuple[RequiredPort, ...]:
     """The fixed ports of an installation."""
     serving, host = settings.serving, settings.http.host
     haproxy_metrics = "TONDO_SERVING_HAPROXY_METRICS_PORT", "0.0.0.0"
     haproxy_stats = "TONDO_SERVING_HAPROXY_STATS_PORT", "0.0.0.0"
-    rpc = NeededPort(serving.grpc_port, "gRPC", "TONDO_SERVING_GRPC_PORT", host)
+    rpc = RequiredPort(serving.grpc_port, "gRPC", "TONDO_SERVING_GRPC_PORT", host)
     return (
-        NeededPort(settings.http.port, "predictions", "TONDO_HTTP_PORT", host),
-        NeededPort(settings.ray.port, "Ray's head", "TONDO_RAY_PORT"),
-        NeededPort(settings.dashboard.port, "the Ray dashboard", "TONDO_DASHBOARD_PORT"),
-        NeededPort(settings.metrics.port, "metrics", "TONDO_METRICS_PORT"),
-        NeededPort(serving.haproxy_metrics_port, "HAProxy's metrics", *haproxy_metrics),
-        NeededPort(serving.haproxy_stats_port, "HAProxy's stats", *haproxy_stats),
+        RequiredPort(settings.http.port, "predictions", "TONDO_HTTP_PORT", host),
+        RequiredPort(settings.ray.port, "Ray's head", "TONDO_RAY_PORT"),
+        RequiredPort(settings.dashboard.port, "the Ray dashboard", "TONDO_DASHBOARD_PORT"),
+        RequiredPort(settings.metrics.port, "metrics", "TONDO_METRICS_PORT"),
+        RequiredPort(serving.haproxy_metrics_port, "HAProxy's metrics", *haproxy_metrics),
+        RequiredPort(serving.haproxy_stats_port, "HAProxy's stats", *haproxy_stats),
         *((rpc,) if serving.grpc_port else ()),
     )
 
 
 def check_ports(settings: Settings) -> None:
     """Raises Conflict for the first needed port that is taken, naming the process."""
-    for needed in needed_ports(settings):
+    for needed in required_ports(settings):
         if not is_free(needed.port, needed.host):
             raise Conflict(
-                f"port {needed.port}, for {needed.purpose}, is in use by {holder(needed.port)}",
+                f"port {needed.port}, for {needed.purpose}, is in use by "
+                f"{describe_port_owner(needed.port)}",
                 f"Stop that process, or choose another port: {needed.variable}=…",
             )
 
@@ -79,7 +80,7 @@ def free_port() -> int:
             return port
 
 
-def holder(port: int) -> str:
+def describe_port_owner(port: int) -> str:
     """Describes the process listening on a port, if this user can see it."""
     try:
         listening = [c for c in psutil.net_connections("tcp") if c.status == psutil.CONN_LISTEN]

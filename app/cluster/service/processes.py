@@ -13,7 +13,7 @@ from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.settings import CLUSTER_VARIABLE
 
 # On a busy machine a killed process takes a while to disappear.
-_KILLED_S = 10.0
+_KILL_TIMEOUT_S = 10.0
 
 
 def processes_of(cluster: Cluster) -> list[psutil.Process]:
@@ -24,7 +24,11 @@ def processes_of(cluster: Cluster) -> list[psutil.Process]:
     """
     session = _session(cluster)
     others = (process for process in psutil.process_iter() if process.pid != os.getpid())
-    return [each for each in others if lives(each) and _belongs(each, session, cluster.id)]
+    return [
+        each
+        for each in others
+        if is_process_alive(each) and _is_in_cluster(each, session, cluster.id)
+    ]
 
 
 def _session(cluster: Cluster) -> int:
@@ -38,7 +42,7 @@ def _session(cluster: Cluster) -> int:
     return 0 if is_reused else cluster.pid
 
 
-def _belongs(process: psutil.Process, session: int, cluster_id: str) -> bool:
+def _is_in_cluster(process: psutil.Process, session: int, cluster_id: str) -> bool:
     with suppress(OSError):
         if session > 0 and os.getsid(process.pid) == session:
             return True
@@ -47,15 +51,19 @@ def _belongs(process: psutil.Process, session: int, cluster_id: str) -> bool:
     return False
 
 
-def end(processes: Iterable[psutil.Process], grace_s: float) -> list[psutil.Process]:
+def terminate_processes(
+    processes: Iterable[psutil.Process], grace_s: float
+) -> list[psutil.Process]:
     """Sends SIGTERM, and SIGKILL after ``grace_s``; returns the processes that are still alive."""
     alive = list(processes)
-    for signum, seconds in ((signal.SIGTERM, grace_s), (signal.SIGKILL, _KILLED_S)):
+    for signum, seconds in ((signal.SIGTERM, grace_s), (signal.SIGKILL, _KILL_TIMEOUT_S)):
         for process in alive:
             with suppress(psutil.Error):
                 process.send_signal(signum)
-        _, alive = psutil.wait_procs([each for each in alive if lives(each)], timeout=seconds)
-        alive = [each for each in alive if lives(each)]
+        _, alive = psutil.wait_procs(
+            [each for each in alive if is_process_alive(each)], timeout=seconds
+        )
+        alive = [each for each in alive if is_process_alive(each)]
     return alive
 
 
@@ -68,7 +76,7 @@ def memory_of(processes: Iterable[psutil.Process]) -> int:
     return total
 
 
-def lives(process: psutil.Process) -> bool:
+def is_process_alive(process: psutil.Process) -> bool:
     """Whether any thread of the process is running.
 
     Linux shows a process as a zombie once its main thread has ended, but it keeps its ports until

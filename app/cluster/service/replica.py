@@ -36,7 +36,7 @@ from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.model import LoadedModel, Version
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.input_counts import InputCounts, watched_columns
-from tondo.serving.monitoring.metrics import BatchedMetrics, MetricsExporter, increases
+from tondo.serving.monitoring.metrics import BatchedMetrics, MetricsExporter, delta_exporter
 from tondo.serving.monitoring.serve_panels import ServePanels
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolSink
@@ -44,14 +44,14 @@ from tondo.serving.predictor import OnlineFeatures, Predictor
 from tondo.serving.refusals import RefusalBuffer
 from tondo.serving.replica import Replica
 from tondo.serving.web.access import FileKeys, OpenAccess
-from tondo.serving.web.shell import AnsweringApp, EventSink, PredictionApp
+from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
 from tondo.serving.web.tier_path import TierPath
 from tondo.training.package import foresee_runtime, input_names, load_package
 from tondo.training.package.columns import category_codes, text_readers
 from tondo.training.package.input_checks import conversions_by_input
 from tondo.training.package.manifest import stored_plan
-from tondo.training.package.memory import give_back
-from tondo.training.package.own_code.values import coding, kinds_of
+from tondo.training.package.memory import release_memory
+from tondo.training.package.own_code.values import drift_encoder, kinds_of
 
 if TYPE_CHECKING:
     from tondo.serving.rpc import RpcServer
@@ -71,7 +71,7 @@ def _recorded_path(model: DesiredModel) -> Path:
 
 
 @dataclass(slots=True, eq=False)
-class Loader:
+class ReplicaLoader:
     """Loads models and feature services, which share ``reads`` and its caches within a process.
 
     Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
@@ -125,7 +125,7 @@ class Loader:
         watched = watched_columns(manifest.columns, package.baseline(), manifest.answer)
         watch = self.inputs.of(desired.digest, watched)
         if package.has_own_code:
-            code = coding(package.plan, manifest.columns)
+            code = drift_encoder(package.plan, manifest.columns)
             return replace(loaded, watch=lambda values, scores: watch(code(values), scores))
         return replace(loaded, watch=watch)
 
@@ -195,7 +195,7 @@ def make_replica(
     """
     settings, home = platform.settings, platform.home
     store, inputs = platform.store_reads(), InputCounts()
-    loader = Loader(
+    loader = ReplicaLoader(
         store,
         platform.cached_reads(store),
         platform.clock,
@@ -203,11 +203,11 @@ def make_replica(
         shared_us=int(settings.online.shared_cache_s * SECOND),
         outage=_outage_reads(platform),
         inputs=inputs,
-        locate=_fetched_path(platform.artifacts()) if settings.storage.url else _recorded_path,
+        locate=_package_locator(platform.artifacts()) if settings.storage.url else _recorded_path,
     )
     traces = _traces(platform)
     load = traces.models(loader.model) if traces else loader.model
-    cache = ModelCache(load, settings.serving.model_bytes, platform.clock, released=give_back)
+    cache = ModelCache(load, settings.serving.model_bytes, platform.clock, released=release_memory)
     busy, panels = BusyShare(), ServePanels(exporter)
     metrics = BatchedMetrics(
         exporter,
@@ -215,7 +215,7 @@ def make_replica(
         lambda: exporter.level(METRIC, busy()),
         lambda: panels.in_flight(app.admission.in_flight),
         inputs.flush,
-        increases("tondo_feature_reads_total", "tier", loader.tiers, exporter),
+        delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
         show=panels.answered,
     )
     log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
@@ -226,7 +226,7 @@ def make_replica(
     app = PredictionApp(predictor, keys, metrics, events)
     app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
     placement = Place(frozenset(settings.serving.places[1:]), pool)
-    entry_app: AnsweringApp = traces.app(app) if traces else app
+    entry_app: FastPathApp = traces.app(app) if traces else app
     if placement.apart and isinstance(pool, int):
         entry_app = TierPath(entry_app, app.handler, placement)
     replica: Replica = Replica(
@@ -250,7 +250,7 @@ def make_replica(
     return replica
 
 
-def _fetched_path(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]:
+def _package_locator(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]:
     """Returns a function that locates packages in this node's object storage cache."""
     return lambda model: artifacts.path(model.digest)
 

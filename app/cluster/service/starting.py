@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from tondo.app.cluster.service import up as core_processes
 from tondo.app.cluster.service.optional_services import replace_running_services, resume_services
-from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
-def up(platform: Platform, address: str | None, report: Advance) -> str:
+def up(platform: Platform, address: str | None, report: ProgressCallback) -> str:
     """Starts any platform processes that are not running; returns a summary."""
-    with failure_on_record(platform, PLATFORM, "settings", "start"):  # such as a port in use
+    with audit_failures(platform, PLATFORM, "settings", "start"):  # such as a port in use
         summary = core_processes.up(platform, address, report, _serve_api)
     return _with_services(platform, summary, "tondo up")
 
 
-def restart(platform: Platform, report: Advance) -> str:
+def restart(platform: Platform, report: ProgressCallback) -> str:
     """Replaces a running platform's processes; returns a summary."""
-    with failure_on_record(platform, PLATFORM, "settings", "restart"):
+    with audit_failures(platform, PLATFORM, "settings", "restart"):
         summary = core_processes.restart(platform, report, serve_all)
     return _with_services(platform, summary, "tondo restart")
 
@@ -32,7 +32,7 @@ def serve_all(platform: Platform, cluster: Cluster) -> None:
 
 def _with_services(platform: Platform, summary: str, command: str) -> str:
     """Resumes the optional services, and adds what happened to the summary of a command."""
-    with core_processes.locked(platform, command):
+    with core_processes.lifecycle_lock(platform, command):
         lines = resume_services(platform)
     if lines:
         summary = summary.replace(core_processes.NOTHING_TO_DO, "already up", 1)

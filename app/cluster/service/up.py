@@ -13,9 +13,9 @@ from typing import Any
 from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.audit.service.record_marks import mark_records
+from tondo.app.audit.service.record_marks import checkpoint_audit_logs
 from tondo.app.backup.service.standby import is_kept, take_over
-from tondo.app.cluster.service.down import forget
+from tondo.app.cluster.service.down import tear_down_cluster
 from tondo.app.cluster.service.head import (
     await_head,
     client_environment,
@@ -25,7 +25,7 @@ from tondo.app.cluster.service.head import (
 )
 from tondo.app.cluster.service.ports import check_ports
 from tondo.app.errors import Conflict, TondoError, Unavailable
-from tondo.app.installation.audit_log.record import PLATFORM, on_record
+from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
 from tondo.app.installation.cluster import (
     NAMESPACE,
     Cluster,
@@ -38,49 +38,57 @@ from tondo.app.installation.cluster import (
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.libraries import missing_clients
-from tondo.app.installation.other_nodes import beside, bring_near, claim, has_home, moving
+from tondo.app.installation.other_nodes import (
+    announce_cluster,
+    has_home,
+    home_ownership_lock,
+    home_placement,
+    sync_home,
+)
 from tondo.app.installation.settings import (
     Settings,
-    changed_settings,
-    chosen_settings,
     deprecations,
-    lacking_for_nodes,
+    format_overrides,
+    reload_settings,
+    single_node_settings,
 )
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
 
-Start = Callable[[Platform, Cluster], None]
-Work = Callable[[Callable[[], None]], None]
+StartHook = Callable[[Platform, Cluster], None]
+MaintenanceTask = Callable[[Callable[[], None]], None]
 NOTHING_TO_DO = "nothing to do"
 _log = logging.getLogger("tondo.up")
 _STEPS = 4
-_PREPARED_SECONDS = 60.0
-_OTHER_VERSION = "Version mismatch"
+_CONTROL_START_TIMEOUT_S = 60.0
+_VERSION_MISMATCH = "Version mismatch"
 """The text in Ray's error when the cluster runs a different Ray or Python version."""
 
 
-def up(platform: Platform, address: str | None, report: Advance, also: Start | None = None) -> str:
+def up(
+    platform: Platform, address: str | None, report: ProgressCallback, also: StartHook | None = None
+) -> str:
     """Starts any processes that are not running, then calls ``also``; returns a summary.
 
     Raises SettingsError if a client library is missing, Conflict if a port is in use, and
     Unavailable if a component fails to start. On failure, a cluster that Tondo started is shut
     down.
     """
-    with locked(platform, "tondo up"):
+    with lifecycle_lock(platform, "tondo up"):
         if is_kept(platform.settings) and (
             platform.home.copied.exists() or not platform.home.keys.exists()
         ):
             if address:
-                _check_place(platform.home, _new_cluster(platform, address))
-                bring_near(platform.home)
+                _check_home_node(platform.home, _new_cluster(platform, address))
+                sync_home(platform.home)
             take_over(
                 platform.home, platform.settings
             )  # this machine takes the home over from the lost node
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
-        if cluster is not None and _is_complete(platform.home, platform.settings, cluster):
-            return f"{NOTHING_TO_DO}: {_where(cluster)}"
+        if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
+            return f"{NOTHING_TO_DO}: {_describe_endpoints(cluster)}"
         if missing := next(missing_clients(platform.settings), None):
             raise missing
         for message, hint in deprecations(platform.settings):
@@ -90,7 +98,7 @@ def up(platform: Platform, address: str | None, report: Advance, also: Start | N
             address = address or (cluster.address if cluster else None)
             cluster = _join(platform, address) if address else _start(platform, report)
         try:
-            with _on_record(platform, "start"):
+            with _audit(platform, "start"):
                 _bring_up(platform, cluster, report)
                 if also is not None:
                     also(platform, cluster)
@@ -98,12 +106,17 @@ def up(platform: Platform, address: str | None, report: Advance, also: Start | N
             if cluster.owned:
                 with suppress(Exception):  # Ctrl-C while importing Ray breaks later imports
                     disconnect()
-                forget(platform.home, cluster)
+                tear_down_cluster(platform.home, cluster)
             raise
-        return f"up in {time.monotonic() - start_time:.1f} s: {_where(cluster)}"
+        return f"up in {time.monotonic() - start_time:.1f} s: {_describe_endpoints(cluster)}"
 
 
-def restart(platform: Platform, report: Advance, also: Start, work: Work | None = None) -> str:
+def restart(
+    platform: Platform,
+    report: ProgressCallback,
+    also: StartHook,
+    work: MaintenanceTask | None = None,
+) -> str:
     """Replaces every process except Ray's without interrupting predictions; returns a summary.
 
     ``work``, if given, runs while the platform's actors are stopped, and receives a function that
@@ -113,15 +126,15 @@ def restart(platform: Platform, report: Advance, also: Start, work: Work | None 
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable("the platform is not running", "Start it: tondo up")
-    with locked(platform, "tondo restart"):
+    with lifecycle_lock(platform, "tondo restart"):
         ray = _reconnect(cluster)
         changes = ""
         if work is None:
-            platform, cluster, changes = _with_new_settings(platform, cluster)
-        from tondo.app.cluster.service.loop.on_ray import deploy_serving, make_way
+            platform, cluster, changes = _reload_settings(platform, cluster)
+        from tondo.app.cluster.service.loop.on_ray import deploy_serving, prepare_restart
 
-        with _on_record(platform, "restart", is_sensitive=work is not None):  # an erasure
-            make_way(ray, platform)
+        with _audit(platform, "restart", is_sensitive=work is not None):  # an erasure
+            prepare_restart(ray, platform)
             try:
                 if work is not None:
                     work(partial(deploy_serving, platform, cluster))
@@ -131,10 +144,10 @@ def restart(platform: Platform, report: Advance, also: Start, work: Work | None 
     return f"restarted: predictions at {cluster.http}{changes}"
 
 
-def _with_new_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cluster, str]:
+def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cluster, str]:
     """Reloads the settings; returns the updated platform and cluster, and a change summary."""
     file = Path(platform.config) if platform.config else None
-    settings, applied, waiting = changed_settings(platform.settings, file)
+    settings, applied, waiting = reload_settings(platform.settings, file)
     lines = [f"applied: {', '.join(applied)}"] if applied else []
     if waiting:
         lines.append(f"takes effect after tondo down and tondo up: {', '.join(waiting)}")
@@ -144,7 +157,7 @@ def _with_new_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, 
 
 
 @contextmanager
-def locked(platform: Platform, command: str) -> Iterator[None]:
+def lifecycle_lock(platform: Platform, command: str) -> Iterator[None]:
     """Holds the lock that prevents a concurrent start, restart or erasure. Raises Conflict."""
     platform.home.make()
     lock = WriterLock(platform.home.run / "up.lock", command)
@@ -158,7 +171,7 @@ def _reconnect(cluster: Cluster) -> Any:
     try:
         return connect(cluster)
     except RuntimeError as error:
-        if _OTHER_VERSION not in str(error):
+        if _VERSION_MISMATCH not in str(error):
             raise
         raise Conflict(
             "this release needs a different version of Ray or Python than the running platform",
@@ -166,7 +179,7 @@ def _reconnect(cluster: Cluster) -> Any:
         ) from error
 
 
-def _check_place(home: Home, cluster: Cluster) -> None:
+def _check_home_node(home: Home, cluster: Cluster) -> None:
     """Raises Conflict if the home belongs on the disk of another node."""
     connect(cluster)
     if not has_home(home):
@@ -176,10 +189,12 @@ def _check_place(home: Home, cluster: Cluster) -> None:
         )
 
 
-def _start(platform: Platform, report: Advance) -> Cluster:
+def _start(platform: Platform, report: ProgressCallback) -> Cluster:
     old = read_cluster(platform.home.cluster)
     if old is not None and old.owned:
-        forget(platform.home, old)  # the remaining processes of a dead cluster hold its ports
+        tear_down_cluster(
+            platform.home, old
+        )  # the remaining processes of a dead cluster hold its ports
     check_ports(platform.settings)
     report("starting Ray", 0, _STEPS)
     ensure_token()
@@ -190,7 +205,7 @@ def _start(platform: Platform, report: Advance) -> Cluster:
         # Recorded before it is up, so that `down` finds it even if this process dies.
         write_cluster(platform.home.cluster, cluster)
     except BaseException:
-        forget(platform.home, cluster)
+        tear_down_cluster(platform.home, cluster)
         raise
     return cluster
 
@@ -198,11 +213,11 @@ def _start(platform: Platform, report: Advance) -> Cluster:
 def _join(platform: Platform, address: str) -> Cluster:
     cluster, has_standby = _new_cluster(platform, address), is_kept(platform.settings)
     if has_standby:
-        _check_place(platform.home, cluster)
+        _check_home_node(platform.home, cluster)
     check_nodes(platform.settings, len([n for n in connect(cluster).nodes() if n["Alive"]]))
-    with moving(platform.home):
+    with home_ownership_lock(platform.home):
         if has_standby:  # without object storage, all nodes share the home
-            claim(cluster.id)
+            announce_cluster(cluster.id)
         write_cluster(platform.home.cluster, cluster)
         platform.home.copied.unlink(missing_ok=True)
     return cluster
@@ -210,7 +225,7 @@ def _join(platform: Platform, address: str) -> Cluster:
 
 def check_nodes(settings: Settings, nodes: int) -> None:
     """Raises Conflict if a multi-node cluster would store state on a single node's disk."""
-    lacking = lacking_for_nodes(settings)
+    lacking = single_node_settings(settings)
     if nodes > 1 and lacking:
         raise Conflict(
             f"the cluster has {nodes} nodes, but {', '.join(lacking)} "
@@ -236,7 +251,7 @@ def _new_cluster(platform: Platform, address: str) -> Cluster:
     )
 
 
-def _bring_up(platform: Platform, cluster: Cluster, report: Advance) -> None:
+def _bring_up(platform: Platform, cluster: Cluster, report: ProgressCallback) -> None:
     """Starts the control actor and the predictors on a cluster; the control loop starts the rest.
 
     Raises Unavailable if one of them does not start.
@@ -249,13 +264,13 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Advance) -> None:
     report("connecting", 1, _STEPS)
     ray = connect(cluster)
     report("starting the control actor", 2, _STEPS)
-    _convert(platform)
+    _migrate_stores(platform)
     build = partial(build_plane, cluster.home)
-    interval_s, placement = platform.settings.control.interval_s, beside(platform.home)
+    interval_s, placement = platform.settings.control.interval_s, home_placement(platform.home)
     actor = start_control(build, interval_s=interval_s, placed=placement)
     start_serve(platform.home, platform.settings)  # while the actor starts
     try:
-        ray.get(actor.status.remote(), timeout=_PREPARED_SECONDS)
+        ray.get(actor.status.remote(), timeout=_CONTROL_START_TIMEOUT_S)
     except Exception as error:
         cause = getattr(error, "cause", None)
         if isinstance(cause, TondoError):
@@ -263,21 +278,23 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Advance) -> None:
         lines = str(error).strip().splitlines() or [type(error).__name__]
         what = f"the control actor did not start: {lines[-1]}"
         raise Unavailable(what, "Run the command again with --debug.") from error
-    mark_records(platform)
+    checkpoint_audit_logs(platform)
     report("starting the predictors", 3, _STEPS)
     deploy_serving(platform, cluster)
     ray.get(actor.wake.remote())
     report("done", _STEPS, _STEPS)
 
 
-def _on_record(
+def _audit(
     platform: Platform, action: str, *, is_sensitive: bool = False
 ) -> AbstractContextManager[object]:
-    settings = chosen_settings(platform.settings)
-    return on_record(platform, PLATFORM, "settings", action, settings, is_sensitive=is_sensitive)
+    settings = format_overrides(platform.settings)
+    return audit_attempt(
+        platform, PLATFORM, "settings", action, settings, is_sensitive=is_sensitive
+    )
 
 
-def _convert(platform: Platform) -> None:
+def _migrate_stores(platform: Platform) -> None:
     """Migrates stores from earlier releases, which could exceed the actor's startup timeout."""
     with (
         suppress(Conflict),  # the actor already runs
@@ -289,7 +306,7 @@ def _convert(platform: Platform) -> None:
         platform.snapshots(folder.parent.name, int(folder.name))  # moves them to the storage
 
 
-def _is_complete(home: Home, settings: Settings, cluster: Cluster) -> bool:
+def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
     """Whether the control actor and Serve are running, not only Ray."""
     from tondo.actors.control.loop import NAME
     from tondo.app.cluster.service.loop.on_ray import serving_is_up
@@ -303,7 +320,7 @@ def _is_complete(home: Home, settings: Settings, cluster: Cluster) -> bool:
     return serving_is_up(settings.serving.places)
 
 
-def _where(cluster: Cluster) -> str:
+def _describe_endpoints(cluster: Cluster) -> str:
     missing = " (without HAProxy: slower, and failed requests are not retried)"
     proxy = "" if cluster.haproxy else missing
     return f"predictions at {cluster.http}, dashboard at {cluster.dashboard}{proxy}"

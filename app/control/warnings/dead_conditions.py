@@ -7,7 +7,7 @@ import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from tondo.app.catalog.feature_text import written
+from tondo.app.catalog.feature_text import format_feature
 from tondo.features.language.expressions import Call, Expr, Lit
 from tondo.features.values.frozen import structure
 
@@ -30,17 +30,22 @@ def dead_conditions(expr: Expr) -> Iterator[str]:
         return
     if inner := [text for arg in expr.args for text in dead_conditions(arg)]:
         yield from inner
-    elif expr.op == "and" and not can_hold([(expr, True)]):
+    elif expr.op == "and" and not is_satisfiable([(expr, True)]):
         yield (
-            f"has the condition {written(expr)}, which is never true: & and a second where() "
+            f"has the condition {format_feature(expr)}, which is never true: & and a "
+            "second where() "
             "require both parts. For either of them, use | or is_in([…])."
         )
-    elif expr.op == "or" and not can_hold([(expr, False)]):
-        yield f"has the condition {written(expr)}, which is never false. To require both, use &."
-    elif expr.op in _ORDERINGS and not can_hold([(expr, True)]):
+    elif expr.op == "or" and not is_satisfiable([(expr, False)]):
+        yield (
+            f"has the condition {format_feature(expr)}, which is never false. To require "
+            "both, use &."
+        )
+    elif expr.op in _ORDERINGS and not is_satisfiable([(expr, True)]):
         for values in filter(None, map(_range_of, expr.args)):
             yield (
-                f"has the condition {written(expr)}, which is never true: the value is always "
+                f"has the condition {format_feature(expr)}, which is never true: the "
+                "value is always "
                 f"from {values[0]} to {values[-1]}."
             )
     elif expr.op == "if":
@@ -51,16 +56,19 @@ def _unreachable_cases(choice: Expr) -> Iterator[str]:
     earlier: list[_Outcome] = []
     while isinstance(choice, Call) and choice.op == "if":
         condition, _, choice = choice.args
-        if can_hold([(condition, True)]) and not can_hold([*earlier, (condition, True)]):
+        if is_satisfiable([(condition, True)]) and not is_satisfiable(
+            [*earlier, (condition, True)]
+        ):
             yield (
-                f"never reaches the case {written(condition)}, because the first true condition "
+                f"never reaches the case {format_feature(condition)}, because the first "
+                "true condition "
                 "wins. Put the narrower condition first."
             )
         if len(condition.names()) == 1:  # with more, it may be null rather than false
             earlier.append((condition, False))
 
 
-def can_hold(outcomes: Iterable[_Outcome]) -> bool:
+def is_satisfiable(outcomes: Iterable[_Outcome]) -> bool:
     """Whether some non-NaN input can produce all these outcomes. Returns True if unsure."""
     by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
     for call, result in (test for outcome in outcomes for test in _required_tests(*outcome)):

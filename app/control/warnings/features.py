@@ -17,9 +17,9 @@ from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 
 _COMPARISONS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
 _CONDITIONS = _COMPARISONS | {"and", "or", "not", "is_null", "contains", "starts_with", "ends_with"}
-_NULL_WITH_NULL = _COMPARISONS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
+_NULL_PROPAGATING_OPS = _COMPARISONS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
 _PATTERN = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
-_FORMATTED = re.compile(r"(Col|Ref)\(name=")
+_EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 
 def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
@@ -32,12 +32,16 @@ def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
                     f"{resource.address}: {name} {text}" for text in feature_problems(feature)
                 )
         if isinstance(definition, FeatureView):
-            yield from (f"{resource.address}: {text}" for text in _counted_flags(definition))
-            yield from (f"{resource.address}: {text}" for text in _quoted_columns(definition))
+            yield from (
+                f"{resource.address}: {text}" for text in _boolean_count_warnings(definition)
+            )
+            yield from (
+                f"{resource.address}: {text}" for text in _quoted_column_warnings(definition)
+            )
         yield from (f"{resource.address}: {text}" for text in _option_problems(definition))
 
 
-def _counted_flags(view: FeatureView) -> Iterator[str]:
+def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
     columns = view.source.schema or {}
     for name, feature in view.aggregations.items():
         flag, is_count = feature.of, feature.kind == "count" and feature.condition is None
@@ -48,7 +52,7 @@ def _counted_flags(view: FeatureView) -> Iterator[str]:
             )
 
 
-def _quoted_columns(view: FeatureView) -> Iterator[str]:
+def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
     """Warns about column names in then() or otherwise(), which are literals, unlike in Polars."""
     columns = view.source.schema or {}
     for name, feature in view.aggregations.items():
@@ -136,7 +140,11 @@ def _is_python_test(feature: Feature) -> bool:
 
 
 def _node_problems(node: Expr) -> Iterator[str]:
-    if isinstance(node, Lit) and isinstance(node.value, str) and _FORMATTED.search(node.value):
+    if (
+        isinstance(node, Lit)
+        and isinstance(node.value, str)
+        and _EXPRESSION_REPR.search(node.value)
+    ):
         yield (
             f"contains the literal {node.value!r}: str() and f-strings do not read a column. "
             "Write col('a') + '_' + col('b').cast(str)."
@@ -154,7 +162,7 @@ def _node_problems(node: Expr) -> Iterator[str]:
             "compares with NaN, which equals nothing. Use is_null() for missing values, and "
             "x != x for NaN."
         )
-    if node.op in _NULL_WITH_NULL and None in constants:
+    if node.op in _NULL_PROPAGATING_OPS and None in constants:
         yield "computes with None, which always gives null. To test for null, use is_null()."
     conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
     for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):

@@ -22,7 +22,7 @@ def successor_warnings(
         for added in new.keys() - old.keys()
         if old[removed].table == new[added].table
     }
-    for old_name, new_name in sorted(pairs | {*_moves(before, after)}):
+    for old_name, new_name in sorted(pairs | {*_source_switches(before, after)}):
         source, successor = old.get(old_name), new.get(new_name)
         if source and successor and (source.at or source.table in filled_tables):
             for note in reinterpretations(source, successor):
@@ -54,7 +54,9 @@ def _sources(resources: Iterable[Resource]) -> dict[str, Source]:
     return {name: each for name, each in definitions.items() if isinstance(each, Source)}
 
 
-def _moves(before: Sequence[Resource], after: Sequence[Resource]) -> Iterator[tuple[str, str]]:
+def _source_switches(
+    before: Sequence[Resource], after: Sequence[Resource]
+) -> Iterator[tuple[str, str]]:
     """Yields the old and new source name for each view that switches sources."""
     views = {each.address: each for each in before if each.kind == "FeatureView"}
     for resource in after:

@@ -8,19 +8,19 @@ from collections.abc import Iterator
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 
-_ABOUT_THE_CHANGE = re.compile(r"op|(source\.)?ts_[mun]s|kafka\.(time|offset)")
+_CHANGE_METADATA_COLUMN = re.compile(r"op|(source\.)?ts_[mun]s|kafka\.(time|offset)")
 
 
 def topic_warnings(definition: object) -> Iterator[str]:
     """The warnings for a source that follows a topic, or for a view of one."""
     if isinstance(definition, Source) and definition.topic:
-        yield from _about_ids(definition)
+        yield from _event_id_warnings(definition)
     elif isinstance(definition, FeatureView) and definition.source.topic:
-        yield from _about_order(definition)
-        yield from _about_old_rows(definition)
+        yield from _ordering_warnings(definition)
+        yield from _before_image_warnings(definition)
 
 
-def _about_ids(source: Source) -> Iterator[str]:
+def _event_id_warnings(source: Source) -> Iterator[str]:
     ids = set(source.id_columns)
     if ids and source.partitions > 1 and ids.isdisjoint({"kafka.key", "kafka.partition"}):
         yield (
@@ -38,12 +38,12 @@ def _about_ids(source: Source) -> Iterator[str]:
         )
 
 
-def _about_old_rows(view: FeatureView) -> Iterator[str]:
+def _before_image_warnings(view: FeatureView) -> Iterator[str]:
     aggregations = view.aggregations.values()
     columns = {name for each in aggregations for name in each.columns()}
     if any(each.window for each in aggregations):
         columns.add(view.source.event_time)
-    changing = sorted(filter(_ABOUT_THE_CHANGE.fullmatch, columns))
+    changing = sorted(filter(_CHANGE_METADATA_COLUMN.fullmatch, columns))
     if changing and view.source.before_image:
         yield (
             f"view {view.name} depends on {', '.join(changing)}. An old row gets that from the "
@@ -51,7 +51,7 @@ def _about_old_rows(view: FeatureView) -> Iterator[str]:
         )
 
 
-def _about_order(view: FeatureView) -> Iterator[str]:
+def _ordering_warnings(view: FeatureView) -> Iterator[str]:
     ordered = [name for name, each in view.aggregations.items() if each.kind in ("first", "last")]
     if ordered and view.source.sequence is None:
         yield (

@@ -30,14 +30,14 @@ from tondo.features.language.units import (
 )
 from tondo.features.values.checks import (
     BareNumber,
-    how_to_write,
+    duration_hint,
     is_round_in_another_unit,
     lacks_unit,
 )
 from tondo.features.values.naming import short_name
 
 _View = FeatureView | RequestView
-_LENGTHS = ("ttl", "lag", "lateness", "max_staleness")
+_DURATION_FIELDS = ("ttl", "lag", "lateness", "max_staleness")
 
 
 class UnitCheck:
@@ -62,7 +62,9 @@ class UnitCheck:
         old, new = self._applied.get(address), self._new.by_address.get(address)
         if not isinstance(old, _View) or not isinstance(new, _View):
             return False
-        return bool(self._old.converted(old).fingerprint != self._new.converted(new).fingerprint)
+        return bool(
+            self._old.convert_units(old).fingerprint != self._new.convert_units(new).fingerprint
+        )
 
     def warnings(self, hidden: Collection[str] = ()) -> Iterator[str]:
         """The warnings about all definitions, except those with an address in ``hidden``."""
@@ -76,7 +78,7 @@ class UnitCheck:
                 yield from _feature_warnings(f"{address}: {name}", old, new)
             if isinstance(definition, FeatureService):
                 yield from self._default_warnings(address, definition)
-            for name, length in _lengths(definition):
+            for name, length in _durations(definition):
                 if _is_too_short(length):
                     yield (
                         f"{address}: {name} is only {duration(length)}, because a bare number "
@@ -122,14 +124,14 @@ def bare_number_warnings(definition: Any) -> Iterator[str]:
 
     Only a newly constructed definition shows this: ``minutes(36)`` is stored as the same number.
     """
-    for name, length in _lengths(definition):
-        is_window = name not in ("fresh", *_LENGTHS)
+    for name, length in _durations(definition):
+        is_window = name not in ("fresh", *_DURATION_FIELDS)
         is_bare = isinstance(length, BareNumber) if is_window else not is_duration(length)
         if is_bare and is_round_in_another_unit(length) and not _is_too_short(length):
             yield (
                 f"{type(definition).__name__}/{definition.name}: {name} is only "
                 f"{duration(length)}, because a bare number such as {length} means microseconds. "
-                f"{how_to_write(length)}"
+                f"{duration_hint(length)}"
             )
 
 
@@ -143,9 +145,13 @@ def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Ite
     """The warnings about one feature, with at most one about its constants."""
     yield from (f"{subject} {warning}" for warning in planned.warnings)
     converted = {each.value for each in planned.constants if isinstance(each, DurationLit)}
-    remaining = [number for number in _plain(planned.constants) if _looks_like_micros(number)]
+    remaining = [
+        number for number in _bare_numbers(planned.constants) if _looks_like_micros(number)
+    ]
     fixed = [
-        n for n in _plain(applied.constants) if n / SECOND in converted or _looks_like_micros(n)
+        n
+        for n in _bare_numbers(applied.constants)
+        if n / SECOND in converted or _looks_like_micros(n)
     ]
     if remaining:
         yield (
@@ -163,7 +169,7 @@ def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Ite
         )
 
 
-def _plain(constants: Sequence[Lit]) -> list[float]:
+def _bare_numbers(constants: Sequence[Lit]) -> list[float]:
     values = (each.value for each in constants if not isinstance(each, DurationLit))
     return [value for value in values if isinstance(value, int | float) and value]
 
@@ -181,11 +187,11 @@ def _looks_like_micros(number: float) -> bool:
     return is_multiple(size, SECOND) and size < 1e16 and not is_never and not is_whole_days
 
 
-def _lengths(definition: Any) -> Iterator[tuple[str, int]]:
+def _durations(definition: Any) -> Iterator[tuple[str, int]]:
     expect = getattr(definition, "expect", None)
     if isinstance(expect, Expect) and expect.fresh:
         yield "fresh", expect.fresh
-    for name in _LENGTHS:
+    for name in _DURATION_FIELDS:
         if length := getattr(definition, name, None):
             yield name, length
     if isinstance(definition, FeatureView):
@@ -230,7 +236,7 @@ class _Definitions:
                 return quantity.unit
         return 0
 
-    def converted(self, view: Any) -> Any:
+    def convert_units(self, view: Any) -> Any:
         """Returns the view with its units converted, as a feature service computes it."""
         with suppress(DefinitionError):
             units = self._inputs(view, ())

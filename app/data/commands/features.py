@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here, pairs
+from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
-from tondo.app.data.service.load_remarks import left_out_remarks
+from tondo.app.data.service.load_remarks import skipped_column_remarks
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
-    aligned,
+    align_columns,
     as_yaml,
-    counted,
+    format_count,
     note,
     show_one,
 )
@@ -62,7 +62,7 @@ def ingest(
     Reads Parquet, Arrow, CSV, JSON and workbooks. `tondo features preview` shows how a file would
     be read.
     """
-    result = here().ingest(
+    result = current_client().ingest(
         source,
         files,
         stream=stream,
@@ -71,7 +71,7 @@ def ingest(
         project=project,
         **written,
     )
-    for text in (*left_out_remarks(result["leftOut"]), *result["remarks"]):
+    for text in (*skipped_column_remarks(result["leftOut"]), *result["remarks"]):
         note(text)
     for view in result.get("toMaterialize", ()):
         note(f"{view} does not have these rows online yet: tondo features materialize {view}")
@@ -92,7 +92,7 @@ def materialize(
     This creates a new online version. Earlier definitions of the view that deployed models were
     trained on are loaded too; view@fingerprint loads one definition only.
     """
-    result = here().materialize(view, until)
+    result = current_client().materialize(view, until)
     for remark in result.get("remarks", ()):
         note(remark)
     for version in (result, *result.get("kept", ())):
@@ -117,7 +117,7 @@ def snapshot(output: OutputOption = Output.table) -> None:
     Predictions fall back on them while the online store is down. A running platform does this once
     a day.
     """
-    result = here().snapshot()
+    result = current_client().snapshot()
     rows = [f"{each['view']}: {each['keys']:,} entities" for each in result]
     show_one(result, output, lambda: "\n".join(rows) or "no tier 1 model is deployed")
 
@@ -140,8 +140,8 @@ def get(
     output: OutputOption = Output.json,
 ) -> None:
     """Read the online features of one entity."""
-    keys, fields = pairs(key or (), "--key"), pairs(request or (), "--request")
-    data = here().get(service, keys, request=fields, at=at, explain=explain, text=True)
+    keys, fields = parse_pairs(key or (), "--key"), parse_pairs(request or (), "--request")
+    data = current_client().get(service, keys, request=fields, at=at, explain=explain, text=True)
     for remark in data.pop("remarks", ()):
         note(remark)
     show_one(data, output, lambda: _values_text(data))
@@ -153,7 +153,7 @@ def check(
     output: OutputOption = Output.table,
 ) -> None:
     """Compare served feature values with offline recomputation."""
-    result = here().check(service)
+    result = current_client().check(service)
     show_one(result, output, lambda: as_yaml(result))
     if result["mismatches"]:
         raise typer.Exit(1)
@@ -164,7 +164,7 @@ def _values_text(data: OnlineValues) -> str:
         return as_yaml(data)
     states = data["states"]
     cells = [[n, json.dumps(v, default=str), states[n]] for n, v in data["values"].items()]
-    return "\n".join(aligned([["FEATURE", "VALUE", "STATE"], *cells]))
+    return "\n".join(align_columns([["FEATURE", "VALUE", "STATE"], *cells]))
 
 
 def _ingest_text(result: IngestResult) -> str:
@@ -186,8 +186,8 @@ def _ingest_text(result: IngestResult) -> str:
         f"; {result['duplicates']:,} more had a known id" if result.get("duplicates") else ""
     )
     if skipped := result.get("skipped"):
-        skipped_note += f"; skipped {counted(len(skipped), 'file')} with known content"
-    rows = counted(result["rows"], "row")
+        skipped_note += f"; skipped {format_count(len(skipped), 'file')} with known content"
+    rows = format_count(result["rows"], "row")
     return f"{rows} into {result['table']}{replaced_note}{rejected}{skipped_note}"
 
 

@@ -7,8 +7,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
-from tondo.app.terminal.output import Columns, Output, OutputOption, brief, note, show_list
+from tondo.app.client.session import current_client
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    format_short_time,
+    note,
+    show_list,
+)
 
 if TYPE_CHECKING:
     from tondo.app.data.results.lake import (
@@ -31,9 +38,9 @@ def list_tables(output: OutputOption = Output.table) -> None:
         "FILES": lambda row: row["files"],
         "SNAPSHOTS": lambda row: row["snapshots"],
         "TAGS": lambda row: row["tags"],
-        "CHANGED": lambda row: brief(row["changedAt"]),
+        "CHANGED": lambda row: format_short_time(row["changedAt"]),
     }
-    show_list(here().tables(), columns, output, none="The lake is empty.")
+    show_list(current_client().tables(), columns, output, none="The lake is empty.")
 
 
 @app.command()
@@ -44,13 +51,13 @@ def history(
     """List the snapshots of a table, newest first."""
     columns: Columns[TableSnapshot] = {
         "SNAPSHOT": lambda row: row["snapshot"],
-        "AT": lambda row: brief(row["at"]),
+        "AT": lambda row: format_short_time(row["at"]),
         "KIND": lambda row: row["kind"],
         "ROWS": lambda row: f"{row['rows']:,}",
         "FILES": lambda row: row["files"],
         "TAGS": lambda row: row["tags"],
     }
-    snapshots = here().table_history(table)
+    snapshots = current_client().table_history(table)
     show_list(snapshots, columns, output, none="The table has no snapshots.")
 
 
@@ -65,7 +72,7 @@ def publish(output: OutputOption = Output.table) -> None:
         "IN THE CATALOG": lambda row: row["name"],
         "PROBLEM": lambda row: row["problem"] or "-",
     }
-    tables = here().publish()
+    tables = current_client().publish()
     show_list(tables, columns, output, none="The catalog is up to date.")
     problems = [row for row in tables if row["problem"]]
     if problems:
@@ -90,7 +97,7 @@ def maintain(
     Tags the last snapshot of each day, and deletes rows that are older than the source's keep=. A
     running platform does this automatically (setting lake.maintain_s).
     """
-    results = here().maintain(table, dry_run=dry_run, project=project)
+    results = current_client().maintain(table, dry_run=dry_run, project=project)
     columns: Columns[MaintainedTable] = {
         "TABLE": lambda row: row["table"],
         "ROWS REMOVED": lambda row: row.get("rows"),

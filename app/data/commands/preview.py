@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list, show_one
 from tondo.app.terminal.shared_options import ProjectOption, reads_files
 
 if TYPE_CHECKING:
     from tondo.app.data.results.loading import PreviewedColumn
 
-_LONGEST = 24
+_MAX_CELL_CHARS = 24
 
 
 def register(features: typer.Typer) -> None:
@@ -38,7 +38,7 @@ def preview(
     Lists the columns with their types and first values, and explains any ambiguities. Without
     --source, it suggests a schema and rules for the rows.
     """
-    data = here().preview(file, source, limit=rows, project=project, **written)
+    data = current_client().preview(file, source, limit=rows, project=project, **written)
     if output is not Output.table:
         show_one(data, output, str)
         return
@@ -65,4 +65,4 @@ def preview(
 def _value(row: int, column: PreviewedColumn) -> str:
     values = column["values"]
     text = "" if row >= len(values) or values[row] is None else str(values[row])
-    return text if len(text) <= _LONGEST else f"{text[: _LONGEST - 1]}…"
+    return text if len(text) <= _MAX_CELL_CHARS else f"{text[: _MAX_CELL_CHARS - 1]}…"

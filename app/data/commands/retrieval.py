@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here, pairs
+from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.errors import Usage
 from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
     as_yaml,
-    counted,
+    format_count,
     note,
     show_list,
     show_one,
 )
-from tondo.app.terminal.shared_options import ProjectOption, reads_files, takes
+from tondo.app.terminal.shared_options import ProjectOption, reads_files, with_options
 
 if TYPE_CHECKING:
     from tondo.app.data.results.joins import JoinSummary, TrainingSetRecord
@@ -39,32 +39,38 @@ class Unlabelled(StrEnum):
     drop = "drop"
 
 
-def _text(help: str, metavar: str, *names: str) -> Any:
+def _string_option(help: str, metavar: str, *names: str) -> Any:
     return Annotated[str | None, typer.Option(*names, help=help, metavar=metavar)]
 
 
-_joins_rows = takes(
+_with_join_options = with_options(
     "rows",
     {
         "spine": Annotated[
             Path | None, typer.Option(help="The rows to join: keys, time and any other columns.")
         ],
-        "time": _text("The spine's time column. Default: event_time.", "COLUMN"),
+        "time": _string_option("The spine's time column. Default: event_time.", "COLUMN"),
         "inclusive": Annotated[
             bool | None,
             typer.Option("--inclusive", help="Include events at exactly a row's time."),
         ],
-        "since": _text("Without a spine, generate rows starting at this time.", "TIME", "--from"),
-        "until": _text("Without a spine, generate rows up to this time.", "TIME"),
-        "every": _text(
+        "since": _string_option(
+            "Without a spine, generate rows starting at this time.", "TIME", "--from"
+        ),
+        "until": _string_option("Without a spine, generate rows up to this time.", "TIME"),
+        "every": _string_option(
             "Generate a row per entity at this interval (1d, 6h). Default: one row at --until "
             "for each entity seen since --from.",
             "STEP",
         ),
-        "label": _text("Add this column as each row's label.", "SOURCE:COLUMN"),
-        "within": _text("How long after a row its label may become known. Default: 7d.", "TIME"),
-        "label_on": _text("Columns that match labels to rows. Default: the keys.", "COLUMN,…"),
-        "label_id": _text(
+        "label": _string_option("Add this column as each row's label.", "SOURCE:COLUMN"),
+        "within": _string_option(
+            "How long after a row its label may become known. Default: 7d.", "TIME"
+        ),
+        "label_on": _string_option(
+            "Columns that match labels to rows. Default: the keys.", "COLUMN,…"
+        ),
+        "label_id": _string_option(
             "Match labels by this request id column, and use the newest label.", "COLUMN"
         ),
         "unlabelled": Annotated[
@@ -83,7 +89,7 @@ AsOfOption = Annotated[
 
 def register(features: typer.Typer) -> None:
     """Adds the ``join`` command to ``tondo features``."""
-    features.command()(reads_files(_joins_rows(join)))
+    features.command()(reads_files(_with_join_options(join)))
 
 
 def join(
@@ -95,7 +101,7 @@ def join(
     written: Any = None,
 ) -> None:
     """Join rows with the features as of each row's time."""
-    result = here().write_join(
+    result = current_client().write_join(
         rows.pop("spine", None), features, out, as_of=as_of, **rows, **written
     )
     for text in result["remarks"]:
@@ -105,7 +111,7 @@ def join(
 
 @sets.command()
 @reads_files
-@_joins_rows
+@_with_join_options
 def create(
     features: FeaturesOption,
     split: Annotated[
@@ -126,10 +132,16 @@ def create(
 
     Joins rows as `tondo features join` does, and stores the result with its metadata.
     """
-    periods = {name: _period(name, text) for name, text in pairs(split or [], "--split").items()}
-    shares = {name: _percent(name, text) for name, text in pairs(share or [], "--share").items()}
+    periods = {
+        name: _parse_period(name, text)
+        for name, text in parse_pairs(split or [], "--split").items()
+    }
+    shares = {
+        name: _parse_percent(name, text)
+        for name, text in parse_pairs(share or [], "--share").items()
+    }
     options = {"splits": periods, "shares": shares, **rows, **written}
-    result = here().make_set(options.pop("spine", None), features, **options)
+    result = current_client().make_set(options.pop("spine", None), features, **options)
     for text in result["remarks"]:
         note(text)
     show_one(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")
@@ -146,7 +158,7 @@ def list_sets(output: OutputOption = Output.table) -> None:
         "CREATED": lambda row: row["createdAt"],
         "ERASED": lambda row: "yes" if row["erased"] else "",
     }
-    show_list(here().sets(), columns, output, none="There are no training sets yet.")
+    show_list(current_client().sets(), columns, output, none="There are no training sets yet.")
 
 
 IdArgument = Annotated[str, typer.Argument(help="The training set's id, or a unique prefix.")]
@@ -155,7 +167,7 @@ IdArgument = Annotated[str, typer.Argument(help="The training set's id, or a uni
 @sets.command()
 def show(id: IdArgument, output: OutputOption = Output.table) -> None:
     """Show the inputs and location of a training set."""
-    data = here().training_set(id)
+    data = current_client().training_set(id)
     show_one(data, output, lambda: as_yaml(data))
 
 
@@ -171,13 +183,13 @@ def rebuild(
 
     The result is bit-equal, erased, gone or different.
     """
-    result = here().rebuild_set(id, out or "")
+    result = current_client().rebuild_set(id, out or "")
     show_one(result, output, lambda: f"{result['answer']}: {result['why']}")
     if result["answer"] != "bit-equal":
         raise typer.Exit(1)
 
 
-def _period(name: str, text: str) -> tuple[str | None, str | None]:
+def _parse_period(name: str, text: str) -> tuple[str | None, str | None]:
     start, dots, end = text.partition("..")
     if not dots:
         message = f"--split {name}={text} is not a period"
@@ -185,7 +197,7 @@ def _period(name: str, text: str) -> tuple[str | None, str | None]:
     return start or None, end or None
 
 
-def _percent(name: str, text: str) -> float:
+def _parse_percent(name: str, text: str) -> float:
     try:
         return float(text)
     except ValueError:
@@ -195,5 +207,8 @@ def _percent(name: str, text: str) -> float:
 
 def _join_text(result: JoinSummary) -> str:
     as_of = f", as of {result['asOf']}" if result["asOf"] else ""
-    rows, features = counted(result["rows"], "row"), counted(result["features"], "feature")
+    rows, features = (
+        format_count(result["rows"], "row"),
+        format_count(result["features"], "feature"),
+    )
     return f"{rows} with {features} into {result['out']}{as_of}"

@@ -7,9 +7,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, aligned, brief, counted, show_one
-from tondo.app.times import written
+from tondo.app.client.session import current_client
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    align_columns,
+    format_count,
+    format_short_time,
+    show_one,
+)
+from tondo.app.times import format_time
 
 if TYPE_CHECKING:
     from tondo.app.data.results.statistics import (
@@ -19,7 +26,7 @@ if TYPE_CHECKING:
     )
 
 _BARS = "▁▂▃▄▅▆▇█"
-_LONGEST = 24
+_MAX_VALUE_CHARS = 24
 _HEADER = ["FEATURE", "TYPE", "MISSING", "DISTINCT", "MIN", "MEDIAN", "MEAN", "MAX", "DISTRIBUTION"]
 
 
@@ -35,30 +42,34 @@ def stats(
     output: OutputOption = Output.table,
 ) -> None:
     """Compute and store statistics of a view's features."""
-    result = here().stats(view, since=since, until=until, rows=rows)
+    result = current_client().stats(view, since=since, until=until, rows=rows)
     show_one(result, output, lambda: statistics_text(result))
 
 
 def statistics_text(statistics: ComputedStatistics | LatestStatistics) -> str:
     """Formats statistics as a title and a table with one histogram per feature."""
-    span = " to ".join(dict.fromkeys([brief(statistics["start"]), brief(statistics["until"])]))
-    title = f"{counted(statistics['rows'], 'event')} of {statistics['table']}"
+    span = " to ".join(
+        dict.fromkeys(
+            [format_short_time(statistics["start"]), format_short_time(statistics["until"])]
+        )
+    )
+    title = f"{format_count(statistics['rows'], 'event')} of {statistics['table']}"
     title += f", {span}" if statistics["rows"] else ""
     old = "" if statistics.get("current", True) else "; the view's definition has changed since"
-    title = f"{title}; computed {brief(statistics['at'])}{old}"
-    return "\n".join([title, *aligned([_HEADER, *map(_cells, statistics["features"])])])
+    title = f"{title}; computed {format_short_time(statistics['at'])}{old}"
+    return "\n".join([title, *align_columns([_HEADER, *map(_cells, statistics["features"])])])
 
 
 def _cells(feature: FeatureValueStatistics) -> list[str]:
     distinct = "-" if feature["distinct"] is None else f"{feature['distinct']:,}"
     median = (feature["quantiles"] or {}).get("0.5")
     numbers = (feature["minimum"], median, feature["mean"], feature["maximum"])
-    number_cells = [_number(number, feature["dtype"]) for number in numbers]
-    missing = _share(feature["missing"], feature["rows"])
+    number_cells = [_format_number(number, feature["dtype"]) for number in numbers]
+    missing = _format_percent(feature["missing"], feature["rows"])
     return [feature["feature"], feature["dtype"], missing, distinct, *number_cells, _plot(feature)]
 
 
-def _share(part: int, total: int) -> str:
+def _format_percent(part: int, total: int) -> str:
     """Formats a percentage, without ever rounding to 0% or 100%."""
     if part in (0, total):
         return f"{part / total:.0%}" if total else "-"
@@ -66,11 +77,11 @@ def _share(part: int, total: int) -> str:
     return "<0.1%" if fraction < 0.001 else ">99.9%" if fraction > 0.999 else f"{fraction:.1%}"
 
 
-def _number(number: float | None, dtype: str) -> str:
+def _format_number(number: float | None, dtype: str) -> str:
     if number is None:
         return "-"
     if dtype == "time":
-        return brief(written(int(number)))
+        return format_short_time(format_time(int(number)))
     return f"{number:,.0f}" if 1e3 <= abs(number) < 1e15 else f"{number:.4g}"
 
 
@@ -80,17 +91,19 @@ def _plot(feature: FeatureValueStatistics) -> str:
     if feature["counts"]:
         parts.append(bars(feature["counts"]))
     if feature["nan"]:
-        parts.append(f"NaN {_share(feature['nan'], rows)}")
-    parts += [f"{_value(v)} {_share(n, rows)}" for v, n in (feature["frequent"] or [])[:3]]
+        parts.append(f"NaN {_format_percent(feature['nan'], rows)}")
+    parts += [
+        f"{_format_value(v)} {_format_percent(n, rows)}" for v, n in (feature["frequent"] or [])[:3]
+    ]
     if items := feature.get("items"):  # statistics of earlier releases have none
         parts.append(f"items: {' to '.join(str(n) for n in dict.fromkeys(items))}")
     return ", ".join(parts)
 
 
-def _value(value: str | bool) -> str:
+def _format_value(value: str | bool) -> str:
     """Formats a value on one line, truncating it if needed."""
     text = " ".join(value.split()) if isinstance(value, str) else str(value).lower()
-    return f"{text[:_LONGEST]}…" if len(text) > _LONGEST else text or '""'
+    return f"{text[:_MAX_VALUE_CHARS]}…" if len(text) > _MAX_VALUE_CHARS else text or '""'
 
 
 def bars(counts: Sequence[int]) -> str:

@@ -11,13 +11,13 @@ from tondo.app.data.results.online import MaterializeResult, OnlineValues, Outag
 from tondo.app.data.results.statistics import ComputedStatistics
 from tondo.app.data.service import online, outage_snapshots, statistics
 from tondo.app.data.service.caller_features import plan_for
-from tondo.app.data.service.ingest import given_row, request_row
+from tondo.app.data.service.ingest import request_row, validate_request_row
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.requests import Until, end_of, optional_moment
+from tondo.app.operations.requests import Until, parse_cutoff, parse_optional_time
 from tondo.features.definitions.library import resolve
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 class Values(BaseModel):
@@ -45,27 +45,27 @@ class Sample(BaseModel):
 
 @operation("POST", "/views/{view}/materialization", Role.DEVELOPER, noted="FeatureView")
 def materialize(
-    platform: Platform, view: str, request: Until, advance: Advance
+    platform: Platform, view: str, request: Until, advance: ProgressCallback
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
-    until = end_of(platform.clock, request.until) if request.until else None
+    until = parse_cutoff(platform.clock, request.until) if request.until else None
     return online.bring_online(platform, view, until, advance)
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)
 def compute_statistics(
-    platform: Platform, view: str, request: Sample, advance: Advance
+    platform: Platform, view: str, request: Sample, advance: ProgressCallback
 ) -> ComputedStatistics:
     """Computes and stores statistics of a view's features."""
     with usage():
-        between = optional_moment(request.since), optional_moment(request.until)
+        between = parse_optional_time(request.since), parse_optional_time(request.until)
     return statistics.compute(platform, platform.library(), view, between, request.rows, advance)
 
 
 @operation("POST", "/snapshots", Role.OPERATOR)
-def take_snapshot(platform: Platform, advance: Advance) -> list[OutageSnapshot]:
+def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageSnapshot]:
     """Saves the features of tier 1 models as a fallback for online store outages."""
-    return outage_snapshots.take(platform, platform.library(), advance)
+    return outage_snapshots.take_snapshots(platform, platform.library(), advance)
 
 
 @operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -73,9 +73,9 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     """Reads the online features of one entity: ``values`` and their ``states``."""
     library = platform.library()
     with usage():
-        timestamp = optional_moment(request.at)
+        timestamp = parse_optional_time(request.at)
         plan = plan_for(platform, who, library, request.features)
-        parse_row = request_row if request.text else given_row
+        parse_row = request_row if request.text else validate_request_row
         row = parse_row(plan, request.keys, request.request)
     values = online.get_online(platform, plan, row, timestamp, request.explain)
     remarks = [
@@ -85,7 +85,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
     if "error" in values["states"].values():
         remarks += [
             f"{view} is not online yet: tondo features materialize {view}"
-            for view in online.not_online(platform.online(), plan)
+            for view in online.unmaterialized_views(platform.online(), plan)
         ]
     if remarks:
         values["remarks"] = remarks
@@ -95,4 +95,4 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
 @operation("GET", "/services/{service}/offline", Role.VIEWER)
 def offline_views(platform: Platform, service: str) -> list[str]:
     """The views of a service that are not in the online store."""
-    return online.not_online(platform.online(), resolve(platform.library(), service))
+    return online.unmaterialized_views(platform.online(), resolve(platform.library(), service))

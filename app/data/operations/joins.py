@@ -18,21 +18,21 @@ from tondo.app.data.results.joins import (
 )
 from tondo.app.data.service import retrieval
 from tondo.app.data.service.caller_features import check_readable, library_for, plan_for
-from tondo.app.data.service.visibility import mark_set, visible_set, visible_sets
+from tondo.app.data.service.visibility import record_set_creator, visible_set, visible_sets
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import NewFile, Scope, operation, sent_file
-from tondo.app.operations.permissions import hidden_as, of_caller
-from tondo.app.operations.requests import Definitions, Type, Written, optional_moment
-from tondo.app.times import read_as_of, read_duration, read_moment
+from tondo.app.operations.declaring import NewFile, Scope, file_field, operation
+from tondo.app.operations.permissions import mask_not_found, scope_to_caller
+from tondo.app.operations.requests import Definitions, OutputType, Written, parse_optional_time
+from tondo.app.times import parse_time, read_as_of, read_duration
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.dated_spine import Dates
+from tondo.features.offline.dated_spine import DateRange
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
-_WITHIN = "7d"
+_DEFAULT_LABEL_HORIZON = "7d"
 
 
 class Rows(BaseModel):
@@ -44,7 +44,7 @@ class Rows(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     features: Annotated[str, Field(description="A feature service, or `view:feature,view:*`.")]
-    rows: str | None = sent_file(None, description="The id of an uploaded file.")
+    rows: str | None = file_field(None, description="The id of an uploaded file.")
     written: Written = Written()
     since: Annotated[str | None, Field(alias="from")] = None
     until: str | None = None
@@ -63,7 +63,7 @@ class Rows(BaseModel):
 class Join(Rows):
     """A join request, with the format of the output file."""
 
-    type: Type = "parquet"
+    type: OutputType = "parquet"
 
 
 class NewSet(Rows):
@@ -79,45 +79,45 @@ class NewSet(Rows):
 
 @operation("POST", "/joins", Role.VIEWER, Scope.CHOSEN, changes=False)
 def join(
-    platform: Platform, who: Identity, request: Join, advance: Advance, out: NewFile
+    platform: Platform, who: Identity, request: Join, advance: ProgressCallback, out: NewFile
 ) -> JoinSummary:
     """Joins rows with features as of their times; the result is a file."""
     with usage():
-        plan, rows = _joined(platform, who, request)
+        plan, rows = _plan_join(platform, who, request)
     return retrieval.join(platform, plan, rows, Path(out), advance)
 
 
 @operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
 def create_set(
-    platform: Platform, who: Identity, request: NewSet, advance: Advance
+    platform: Platform, who: Identity, request: NewSet, advance: ProgressCallback
 ) -> CreatedTrainingSet:
     """Joins rows into a stored training set, which can be rebuilt from its record."""
     with usage():
         if request.as_of is not None:
             raise BadInput("a training set always uses the latest data", "Remove as_of.")
-        plan, rows = _joined(platform, who, request)
+        plan, rows = _plan_join(platform, who, request)
         splits = _splits(tuple(plan.key_columns), request)
     created = retrieval.create_set(platform, plan, rows, splits, advance)
-    mark_set(platform, who, created["id"])
+    record_set_creator(platform, who, created["id"])
     return created
 
 
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
 def rebuild_set(
-    platform: Platform, who: Identity, id: str, advance: Advance, out: NewFile
+    platform: Platform, who: Identity, id: str, advance: ProgressCallback, out: NewFile
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set and compares it with the original."""
     id = visible_set(platform, who, id).id
     return retrieval.rebuild_set(platform, id, Path(out) if out else None, advance)
 
 
-def _joined(
+def _plan_join(
     platform: Platform, who: Identity, request: Rows
 ) -> tuple[ServicePlan, retrieval.JoinOptions]:
     library = library_for(platform, who, request.definitions)
     plan = plan_for(platform, who, library, request.features, is_applied=not request.definitions)
     rows = retrieval.JoinOptions(
-        spine=_rows(request),
+        spine=_spine(request),
         time_column=request.time,
         inclusive=request.inclusive,
         label=_label(platform, who, library, plan, request),
@@ -146,20 +146,20 @@ def _label(
             "--label-on and --label-id name different columns",
             "Use --label-on for the first label after each row, or --label-id for the newest one.",
         )
-    ref = of_caller(platform, who).label_called(request.label)
+    ref = scope_to_caller(platform, who).resolve_label(request.label)
     source = ref.partition(":")[0]
-    with hidden_as(who, "Label", request.label):
+    with mask_not_found(who, "Label", request.label):
         library.source(source)
         if not request.definitions:
             with platform.catalog() as catalog:
                 check_readable(catalog, who, {f"Source/{source}"})
-    horizon = read_duration(request.within or _WITHIN)
+    horizon = read_duration(request.within or _DEFAULT_LABEL_HORIZON)
     columns = request.label_id or request.label_on or ""
     names = tuple(name.strip() for name in columns.split(",") if name.strip())
     return retrieval.label_of(library, plan, ref, horizon, names, bool(request.label_id))
 
 
-def _rows(request: Rows) -> Path | Dates:
+def _spine(request: Rows) -> Path | DateRange:
     """Returns the spine file, or the dates at which to generate a row per entity."""
     if request.rows is not None:
         if request.since or request.until or request.every:
@@ -171,7 +171,7 @@ def _rows(request: Rows) -> Path | Dates:
         raise Usage("no rows to join", "Pass a file of rows, or both from and until.")
     step = None if request.every is None else read_duration(request.every)
     zone = request.written.format.zone
-    dates = Dates(read_moment(request.since, zone), read_moment(request.until, zone), step)
+    dates = DateRange(parse_time(request.since, zone), parse_time(request.until, zone), step)
     dates.times()
     return dates
 
@@ -183,7 +183,7 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
         if not dots:
             message = f"the split {name}={period} is not a period"
             raise Usage(message, "For example: train=..2013-10-01T00:00Z.")
-        periods[name] = (optional_moment(start), optional_moment(end))
+        periods[name] = (parse_optional_time(start), parse_optional_time(end))
     if duplicates := sorted(periods.keys() & request.shares.keys()):
         raise Usage(
             f"the split {duplicates[0]!r} has both a period and a share", "Remove one of them."
@@ -200,10 +200,10 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
 @operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
 def list_sets(platform: Platform, who: Identity) -> list[TrainingSetRecord]:
     """Lists the training sets in the caller's projects, newest first."""
-    return [retrieval.set_data(each) for each in visible_sets(platform, who)]
+    return [retrieval.training_set_record(each) for each in visible_sets(platform, who)]
 
 
 @operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
 def show_set(platform: Platform, who: Identity, id: str) -> TrainingSetRecord:
     """Returns a training set's inputs and location. Accepts an id or a unique prefix."""
-    return retrieval.set_data(visible_set(platform, who, id))
+    return retrieval.training_set_record(visible_set(platform, who, id))

@@ -18,10 +18,10 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import batch_table
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import of_caller
+from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.operations.project_lookup import SLASH
 from tondo.app.operations.requests import Definitions
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 class Maintenance(BaseModel):
@@ -44,7 +44,7 @@ def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
 @operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
 def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first."""
-    caller, table = of_caller(platform, who), table.replace(SLASH, "/")
+    caller, table = scope_to_caller(platform, who), table.replace(SLASH, "/")
     table = batch_table(platform, caller.project, table) or table
     if who.may(Role.VIEWER, EVERYWHERE):
         return lake.history(platform, caller.called(TABLE, table))
@@ -57,7 +57,7 @@ def table_history(platform: Platform, who: Identity, table: str) -> list[TableSn
 
 @operation("POST", "/tables/maintenance", Role.OPERATOR, noted="Table")
 def maintain(
-    platform: Platform, who: Identity, request: Maintenance, advance: Advance
+    platform: Platform, who: Identity, request: Maintenance, advance: ProgressCallback
 ) -> list[MaintainedTable]:
     """Merges small files and expires old snapshots, as a running platform does automatically."""
     library = library_for(platform, who, request.definitions)
@@ -65,7 +65,7 @@ def maintain(
 
 
 @operation("POST", "/tables/publication", Role.OPERATOR, noted="Table")
-def publish(platform: Platform, advance: Advance) -> list[PublishedTable]:
+def publish(platform: Platform, advance: ProgressCallback) -> list[PublishedTable]:
     """Publishes the lake's tables to the external catalog."""
     advance("publish", 0, 0)
     return PublishedTables(platform).update()

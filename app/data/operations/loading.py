@@ -10,16 +10,16 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.data.results.loading import FilePreview, IngestResult
 from tondo.app.data.service.caller_features import library_for
-from tondo.app.data.service.ingest import put_in
+from tondo.app.data.service.ingest import ingest_source
 from tondo.app.data.service.previews import preview_file
 from tondo.app.errors import BadInput, usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Scope, operation, sent_file
-from tondo.app.operations.permissions import of_caller, refuse_without, seen
+from tondo.app.operations.declaring import Scope, file_field, operation
+from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.requests import Definitions, Written
 from tondo.app.times import read_span
 from tondo.features.offline.ingest import ALL_TIME
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 class Preview(BaseModel):
@@ -27,7 +27,7 @@ class Preview(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: str = sent_file(description="The id of an uploaded file.")
+    rows: str = file_field(description="The id of an uploaded file.")
     written: Written = Written()
     source: str | None = None
     limit: Annotated[int, Field(ge=1, le=100, description="How many rows to show.")] = 3
@@ -43,7 +43,7 @@ class Ingest(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    rows: list[str] = sent_file(min_length=1, description="The ids of uploaded files.")
+    rows: list[str] = file_field(min_length=1, description="The ids of uploaded files.")
     written: Written = Written()
     stream: bool = False
     again: bool = False
@@ -53,25 +53,27 @@ class Ingest(BaseModel):
 
 
 @operation("POST", "/previews", Role.VIEWER, Scope.CHOSEN, changes=False)
-def preview(platform: Platform, who: Identity, request: Preview, advance: Advance) -> FilePreview:
+def preview(
+    platform: Platform, who: Identity, request: Preview, advance: ProgressCallback
+) -> FilePreview:
     """Shows how a file would be parsed: columns, types, sample values and ambiguities."""
     advance("read", 0, 0)
     source = None
     if request.source is not None:
-        name = of_caller(platform, who).called("Source", request.source)
+        name = scope_to_caller(platform, who).called("Source", request.source)
         if not request.definitions:
-            seen(who, platform, {"source": name})
+            require_visible(who, platform, {"source": name})
         source = library_for(platform, who, request.definitions).source(name)
     return preview_file(platform, Path(request.rows), request.written.format, source, request.limit)
 
 
 @operation("POST", "/sources/{source}/rows", Role.DEVELOPER, noted="Source")
 def ingest(
-    platform: Platform, who: Identity, source: str, request: Ingest, advance: Advance
+    platform: Platform, who: Identity, source: str, request: Ingest, advance: ProgressCallback
 ) -> IngestResult:
     """Loads rows into the lake table of a source."""
     if request.definitions:  # they could name any table for the source
-        refuse_without(who, Role.OPERATOR, EVERYWHERE)
+        require_role(who, Role.OPERATOR, EVERYWHERE)
     with usage():
         span = ALL_TIME if request.replace == "all" else None
         if request.replace not in (None, "all"):
@@ -82,7 +84,7 @@ def ingest(
             )
         if span is not None and request.stream:
             raise BadInput("a stream cannot replace rows", "Remove either stream or replace.")
-    return put_in(
+    return ingest_source(
         platform,
         library_for(platform, who, request.definitions),
         source,

@@ -7,14 +7,14 @@ from typing import Any
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.definitions import library_of
-from tondo.app.catalog.dependents import needs_of
-from tondo.app.catalog.resources import DEFINITIONS, of_definition
+from tondo.app.catalog.dependents import dependencies_of
+from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.permissions import hidden_as, of_caller
-from tondo.app.operations.reach import Reach
-from tondo.app.projects.service.permissions import wanted_resources
+from tondo.app.operations.permissions import mask_not_found, scope_to_caller
+from tondo.app.operations.reach import ChangePermissions
+from tondo.app.projects.service.permissions import resolve_resources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import service_of
@@ -24,7 +24,7 @@ def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Li
     """Returns a library of the request's definitions, or else of the applied definitions."""
     if not definitions:
         return platform.library()
-    resources = wanted_resources(platform, who, definitions)
+    resources = resolve_resources(platform, who, definitions)
     with platform.catalog() as catalog:
         replaced = catalog.replaced("FeatureView")
     visible = [each for each in replaced if who.may(Role.VIEWER, each.project)]
@@ -36,18 +36,20 @@ def plan_for(
     platform: Platform, who: Identity, library: Library, features: str, is_applied: bool = True
 ) -> ServicePlan:
     """Resolves features to a plan. Features the caller cannot read are reported as not found."""
-    with hidden_as(who, "Features", features):
-        refs = of_caller(platform, who).features_called(features)
+    with mask_not_found(who, "Features", features):
+        refs = scope_to_caller(platform, who).resolve_features(features)
         service = service_of(library, refs)
         if is_applied:
             services = () if ":" in refs else (f"FeatureService/{refs}",)
             with platform.catalog() as catalog:
-                check_readable(catalog, who, {*services, *needs_of(of_definition(service))})
+                check_readable(
+                    catalog, who, {*services, *dependencies_of(resource_from_definition(service))}
+                )
         return resolve(library, service)
 
 
 def check_readable(catalog: Catalog, who: Identity, addresses: Iterable[str]) -> None:
     """Raises NotFound unless the caller can read all of the resources."""
-    reach = Reach(catalog.resources(*DEFINITIONS, "Project"))
+    reach = ChangePermissions(catalog.resources(*DEFINITIONS, "Project"))
     if not all(who.may(role, project) for role, project in reach.reading(addresses)):
         raise NotFound("resource not found")

@@ -7,21 +7,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.algebra.view import micros
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
-from tondo.features.offline.empty_features import listed
+from tondo.features.offline.empty_features import names_with_verb
 from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.values.windows import hop_of
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.offline.upkeep import MaintainedLake
 
 
 _NEVER = 1 << 62
@@ -45,7 +45,8 @@ def expired_join_remarks(
                 counts[name] += int((times < start).sum())
         if names := [name for name, count in counts.items() if count]:
             yield (
-                f"{_incomplete(source, cutoff, names)} in {rows_text(max(counts.values()))}. "
+                f"{_incomplete_message(source, cutoff, names)} in "
+                f"{rows_text(max(counts.values()))}. "
                 f"{_remedy(source, complete_from.values())}"
             )
 
@@ -63,10 +64,10 @@ def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iter
         complete_from = _complete_from(view, cutoff)
         if names := [name for name, start in complete_from.items() if at < start]:
             remedy = _remedy(view.source, complete_from.values())
-            yield f"{_incomplete(view.source, cutoff, names)}. {remedy}"
+            yield f"{_incomplete_message(view.source, cutoff, names)}. {remedy}"
 
 
-def _cutoff(lake: KeptLake, source: Source, snapshot: int | None) -> int | None:
+def _cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int | None:
     """Returns the event time before which a snapshot (default: the latest) has expired rows."""
     if source.at is not None or snapshot == 0 or source.table not in lake.tables():
         return None
@@ -96,14 +97,14 @@ def _complete_from(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, in
     return starts
 
 
-def _incomplete(source: Source, cutoff: int, names: list[str]) -> str:
+def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
     return (
-        f"keep= has deleted the rows of {source.table} before {written(cutoff)}, "
-        f"so {listed(names)} incomplete"
+        f"keep= has deleted the rows of {source.table} before {format_time(cutoff)}, "
+        f"so {names_with_verb(names)} incomplete"
     )
 
 
 def _remedy(source: Source, starts: Iterable[int]) -> str:
     if (start := max(starts)) < _NEVER:
-        return f"Values are complete for times from {written(start)} on."
+        return f"Values are complete for times from {format_time(start)} on."
     return f"To restore the history, run: tondo features ingest {source.name} FILE --replace all"

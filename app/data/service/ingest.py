@@ -14,52 +14,52 @@ import pyarrow.compute as pc
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.large_work import ingest_files
 from tondo.app.data.service.load_lock import id_lock, load_lock
-from tondo.app.data.service.online import outdated_views, to_materialize
+from tondo.app.data.service.online import outdated_views, views_to_materialize
 from tondo.app.data.service.shared_tables import other_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.data.service.syncing import plan_sync
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
-from tondo.app.times import read_moment
+from tondo.app.times import parse_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
-from tondo.features.language.expressions import fits
-from tondo.features.language.values import checked_value
+from tondo.features.language.expressions import fits_int64
+from tondo.features.language.values import validate_value
 from tondo.features.offline.column_history import missing_ids, missing_values
 from tondo.features.offline.comparison import overlap_remarks, reload_remarks
-from tondo.features.offline.empty_facts import kept_value_remarks
+from tondo.features.offline.empty_facts import stale_value_remarks
 from tondo.features.offline.ingest import (
     ALL_TIME,
     IngestReport,
-    Range,
-    Screen,
+    RowValidator,
+    TimeRange,
     open_rows,
+    range_conditions,
     replace_range,
-    within,
 )
 from tondo.features.offline.lake import Condition, source_table, with_table_schema
-from tondo.features.offline.load_review import Reader, added_rows, review
+from tondo.features.offline.load_review import LoadReader, added_rows, review
 from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.offline.text_constants import rule_constant_remarks
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.fields import field, read_fields
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.offline.upkeep import MaintainedLake
 
 
 class _LoadOptions(TypedDict):
     clock: Clock
-    progress: Advance
+    progress: ProgressCallback
     future_tolerance: int
     format: Format | None
     needed: Mapping[str, DType | None]
@@ -67,21 +67,21 @@ class _LoadOptions(TypedDict):
 
 def plan_of(platform: Platform, library: Library, refs: str) -> ServicePlan:
     """Resolves a service name or ``view:feature,…`` references to a plan."""
-    return resolve(library, platform.features_called(refs))
+    return resolve(library, platform.resolve_features(refs))
 
 
-def put_in(
+def ingest_source(
     platform: Platform,
     library: Library,
     name: str,
     files: Sequence[Path],
     *,
-    span: Range | None = None,
+    span: TimeRange | None = None,
     stream: bool = False,
     again: bool = False,
     sync: Sequence[str] = (),
     format: Format | None = None,
-    advance: Advance,
+    advance: ProgressCallback,
 ) -> IngestResult:
     """Loads files into a source's table, directly or through its event log (``stream``).
 
@@ -91,7 +91,7 @@ def put_in(
     ambiguous or the project's quota would be exceeded.
     """
     source = library.source(platform.called("Source", name))
-    needed = _needed(library, source)
+    needed = _required_columns(library, source)
     quota = StorageQuota.of_resource(platform, "Source", source.name)
     options: _LoadOptions = {
         "clock": platform.clock,
@@ -106,7 +106,7 @@ def put_in(
         remarks: Sequence[str] = ()
         if sync and source.table in platform.tables():
             command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
-            action, remarks, files = _synced(
+            action, remarks, files = _prepare_sync(
                 platform.lake(), platform.clock, library, source, files, command, options
             )
             span, again = ALL_TIME if action == "replace" else None, action == "update"
@@ -123,16 +123,16 @@ def put_in(
                 report = replace_range(
                     platform.lake(), source, files, span, readers=readers, **options
                 )
-    result = _ingested(report, source)
+    result = _ingest_result(report, source)
     has_several_files = len(data_files(files)) > 1 if files else False
-    load_remarks = _reviewed(platform, library, source, report, span, again, has_several_files)
+    load_remarks = _review_load(platform, library, source, report, span, again, has_several_files)
     result["remarks"] += [*remarks, *load_remarks]
     if source.has_facts and report.replaced and _views(library, source):
         result["remarks"].append(
             f"{source.table} has no event times, so its new rows apply to all times, including "
             "historical joins. To record a change instead of a correction, load without --replace"
         )
-    views = [] if result["nothingToDo"] else to_materialize(platform, library, source)
+    views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
     if sync:
@@ -142,8 +142,8 @@ def put_in(
     return result
 
 
-def _synced(
-    lake: KeptLake,
+def _prepare_sync(
+    lake: MaintainedLake,
     clock: Clock,
     library: Library,
     source: Source,
@@ -157,7 +157,7 @@ def _synced(
         lake, source, files, options["format"], options["needed"]
     )
     lake.create(source_table(typed_source))
-    screen = Screen(typed_source, clock.now() + tolerance, tolerance)
+    screen = RowValidator(typed_source, clock.now() + tolerance, tolerance)
     plan = plan_sync(lake, screen, typed_files, command, has_keys=bool(_views(library, source)))
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
 
@@ -166,12 +166,12 @@ def _views(library: Library, source: Source) -> list[FeatureView]:
     return [view for view in library.views() if view.source.name == source.name]
 
 
-def _reviewed(
+def _review_load(
     platform: Platform,
     library: Library,
     source: Source,
     report: IngestReport,
-    span: Range | None,
+    span: TimeRange | None,
     again: bool,
     has_several_files: bool,
 ) -> list[str]:
@@ -182,7 +182,7 @@ def _reviewed(
     snapshots = [each.id for each in lake.history(source.table).snapshots]
     previous = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
     with lake.reading(source.table, report.snapshot):
-        where = within(source, span) if span else ()
+        where = range_conditions(source, span) if span else ()
         read = added_rows(lake, source.table, previous, report.snapshot, where)
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
@@ -203,12 +203,12 @@ def _reviewed(
         if not previous or span:
             return remarks
 
-        def read_previous(where: Sequence[Condition] = ()) -> Reader:
+        def read_previous(where: Sequence[Condition] = ()) -> LoadReader:
             return added_rows(lake, source.table, None, previous, where)
 
         with lake.reading(source.table, previous):
             if source.has_facts:
-                remarks += kept_value_remarks(read, read_previous(), stored, views)
+                remarks += stale_value_remarks(read, read_previous(), stored, views)
             if not (source.event_id or again or report.doubled):
                 remarks += reload_remarks(read, read_previous, stored, views, report.rows)
         return remarks
@@ -226,7 +226,7 @@ def _sharing_remarks(library: Library, source: Source) -> list[str]:
     ]
 
 
-def _needed(library: Library, source: Source) -> dict[str, DType | None]:
+def _required_columns(library: Library, source: Source) -> dict[str, DType | None]:
     """Maps the columns that a source's views read to a type (entity keys) or None."""
     views = _views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
@@ -245,30 +245,30 @@ def request_row(
     )
     row: dict[str, Any] = {}
     for kind, texts, dtypes in parts:
-        _refuse_unknown(kind, texts, dtypes, plan.name)
+        _reject_unknown(kind, texts, dtypes, plan.name)
         row |= {n: typed_value(n, t, dtypes[n]) for n, t in texts.items()}
     return row
 
 
-def given_row(
+def validate_request_row(
     plan: ServicePlan, keys: Mapping[str, Any], fields: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Checks keys and request fields, given as Python values, against the types of the plan."""
     return {
-        **_checked("entity key", keys, plan.key_columns, plan.name),
-        **_checked("request field", fields, plan.request_columns, plan.name),
+        **_validate_fields("entity key", keys, plan.key_columns, plan.name),
+        **_validate_fields("request field", fields, plan.request_columns, plan.name),
     }
 
 
-def _checked(
+def _validate_fields(
     kind: str, values: Mapping[str, Any], dtypes: Mapping[str, DType], service: str
 ) -> dict[str, Any]:
-    _refuse_unknown(kind, values, dtypes, service)
+    _reject_unknown(kind, values, dtypes, service)
     expected = [field(name, dtypes[name]) for name in values]
     return read_fields(expected, plain_values(values), kind)
 
 
-def _refuse_unknown(
+def _reject_unknown(
     kind: str, names: Iterable[str], dtypes: Mapping[str, DType], service: str
 ) -> None:
     for name in names:
@@ -279,16 +279,16 @@ def _refuse_unknown(
 
 def plain_values(values: Mapping[str, Any]) -> dict[str, Any]:
     """Converts values for JSON: datetimes to ISO strings, NumPy scalars to Python numbers."""
-    return {name: _plain(value) for name, value in values.items()}
+    return {name: _to_json_value(value) for name, value in values.items()}
 
 
-def _plain(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     if isinstance(value, datetime):
         return value.isoformat()
     return value.item() if hasattr(value, "item") else value
 
 
-def _ingested(report: IngestReport, source: Source) -> IngestResult:
+def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
     duplicate_warning = (
         f"{report.doubled:,} of these rows were in {report.table} already and now count twice. "
         "If they are the same events, set the source's event_id= to their id. If that column is "
@@ -324,8 +324,8 @@ def typed_value(name: str, text: str, dtype: str) -> Any:
     """
     try:
         if dtype.startswith("list<"):
-            return checked_value(name, orjson.loads(text), dtype)
-        return _READERS[dtype](text)
+            return validate_value(name, orjson.loads(text), dtype)
+        return _PARSERS[dtype](text)
     except KeyError:
         raise BadInput(
             f"{name} has the type {dtype}, which cannot be passed on the command line"
@@ -342,15 +342,15 @@ def _read_bool(text: str) -> bool:
 
 def _read_int(text: str) -> int:
     number = int(text)
-    if fits(number):
+    if fits_int64(number):
         return number
     raise ValueError(text)
 
 
-_READERS: Mapping[str, Callable[[str], Any]] = {
+_PARSERS: Mapping[str, Callable[[str], Any]] = {
     "str": str,
     "int": _read_int,
     "float": float,
     "bool": _read_bool,
-    "time": read_moment,
+    "time": parse_time,
 }

@@ -8,16 +8,22 @@ from tondo.app.data.service.row_retention import RowRetention
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.quotas.service.data_usage import counted_snapshots
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import Snapshot, unknown_table
 from tondo.features.offline.training_set import RECORD, load_training_set
-from tondo.features.offline.upkeep import Kept, Retention, Rules, judge, keep
-from tondo.features.system.progress import Advance
+from tondo.features.offline.upkeep import (
+    MaintenanceResult,
+    Retention,
+    RetentionRules,
+    maintain_table,
+    plan_retention,
+)
+from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
-_EXCHANGED = 7 * DAY
+_EXCHANGE_RETENTION = 7 * DAY
 
 
 def tables(platform: Platform) -> list[ListedTable]:
@@ -35,7 +41,7 @@ def history(platform: Platform, name: str) -> list[TableSnapshot]:
     return [
         {
             "snapshot": snapshot.id,
-            "at": written(snapshot.at),
+            "at": format_time(snapshot.at),
             "kind": snapshot.kind,
             "rows": snapshot.rows,
             "files": snapshot.files,
@@ -47,7 +53,11 @@ def history(platform: Platform, name: str) -> list[TableSnapshot]:
 
 
 def maintain(
-    platform: Platform, library: Library, only: str | None, is_trial: bool, advance: Advance
+    platform: Platform,
+    library: Library,
+    only: str | None,
+    is_trial: bool,
+    advance: ProgressCallback,
 ) -> list[MaintainedTable]:
     """Maintains one table or all of them, and returns what was done to each.
 
@@ -58,7 +68,7 @@ def maintain(
     lake, now = platform.lake(), platform.clock.now()
     needed = needed_snapshots(platform) | counted_snapshots(platform)
     if not is_trial:
-        platform.clear_exchange(older_than=_EXCHANGED)
+        platform.clear_exchange(older_than=_EXCHANGE_RETENTION)
     if not is_trial and platform.cluster() is None and platform.home.spool.exists():
         # Commit the spool first: the record of landed batches may expire with a snapshot.
         SpoolCommitter(platform.home.spool, LakePredictions(lake)).commit()
@@ -71,14 +81,18 @@ def maintain(
     targets = [name for name in names if only in (None, name)]
     for number, name in enumerate(targets):
         advance(name, number, len(targets))
-        rules = Rules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
+        rules = RetentionRules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
         if is_trial:
-            verdict = judge(lake.history(name), rules.retention, needed, now)
+            verdict = plan_retention(lake.history(name), rules.retention, needed, now)
             results.append(
                 {"table": name, "tagged": sorted(verdict.tags), "snapshots": len(verdict.gone)}
             )
         else:
-            results.append(_kept(keep(lake, name, rules, needed, now, lambda step: None)))
+            results.append(
+                _maintenance_result(
+                    maintain_table(lake, name, rules, needed, now, lambda step: None)
+                )
+            )
     if only is None and not is_trial:
         clear_record(platform.home, "maintain")
     return results
@@ -107,11 +121,11 @@ def _table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:
         "files": latest.files if latest else 0,
         "snapshots": len(snapshots),
         "tags": sum(len(snapshot.tags) for snapshot in snapshots),
-        "changedAt": written(latest.at) if latest else None,
+        "changedAt": format_time(latest.at) if latest else None,
     }
 
 
-def _kept(report: Kept) -> MaintainedTable:
+def _maintenance_result(report: MaintenanceResult) -> MaintainedTable:
     return {
         "table": report.table,
         "rows": report.rows,

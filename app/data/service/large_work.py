@@ -8,21 +8,21 @@ from typing import Any
 
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.other_nodes import without_home
+from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import (
     Join,
     JoinReport,
-    in_this_process,
     local_join,
     rows_to_join,
     snapshots_as_of,
+    thread_runner,
 )
 from tondo.features.offline.staged_join import Runner
 from tondo.features.reading.files import data_files
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 LARGE_ROWS = 1_000_000
 """The row count at which a job moves to the cluster."""
@@ -41,17 +41,19 @@ def ingest_files(
     connect(cluster)
     from tondo.features.on_ray import ingest_on_ray
 
-    is_here = bool(without_home(platform.home))  # where other nodes cannot read the files
-    return ingest_on_ray(platform.lake_place, source, files, is_here=is_here, **options)
+    is_here = bool(nodes_without_home(platform.home))  # where other nodes cannot read the files
+    return ingest_on_ray(platform.lake_location, source, files, is_here=is_here, **options)
 
 
-def join_with(platform: Platform, advance: Advance | None = None, as_of: int | None = None) -> Join:
+def create_join(
+    platform: Platform, advance: ProgressCallback | None = None, as_of: int | None = None
+) -> Join:
     """Returns a join function that reads the lake as of ``as_of`` (UTC µs; default: now)."""
     cluster, lake = platform.cluster(), platform.lake()
     join_locally = local_join(lake, advance, as_of)
     if cluster is None:
         return join_locally
-    join_on_cluster = _join_on(cluster, platform, advance)
+    join_on_cluster = _cluster_join(cluster, platform, advance)
 
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         if rows_to_join(plan, lake, spine) < LARGE_ROWS:
@@ -63,25 +65,27 @@ def join_with(platform: Platform, advance: Advance | None = None, as_of: int | N
     return join
 
 
-def _join_on(cluster: Cluster, platform: Platform, advance: Advance | None) -> Join:
+def _cluster_join(cluster: Cluster, platform: Platform, advance: ProgressCallback | None) -> Join:
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         connect(cluster)
         from tondo.features.on_ray import join_on_ray
 
         options |= {"progress": advance, "exchange": platform.exchange()}
-        return join_on_ray(plan, platform.lake_place, spine, out=out, **options)
+        return join_on_ray(plan, platform.lake_location, spine, out=out, **options)
 
     return join
 
 
-def runner_for(platform: Platform, job: str, rows: int, advance: Advance) -> tuple[Runner, str]:
+def runner_for(
+    platform: Platform, job: str, rows: int, advance: ProgressCallback
+) -> tuple[Runner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.
 
     The URL is empty if all tasks share this disk.
     """
     cluster = platform.cluster()
     if cluster is None or rows < LARGE_ROWS:
-        return in_this_process(advance, job=job), ""
+        return thread_runner(advance, job=job), ""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
 

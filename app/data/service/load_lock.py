@@ -14,7 +14,7 @@ from tondo.features.definitions.sources import Source
 @contextmanager
 def load_lock(quota: StorageQuota) -> Iterator[None]:
     """Locks out the project's other loads. Hold it from the quota check until the commit."""
-    with _locked(quota.platform, quota.project) if quota.quotas else nullcontext():
+    with _file_lock(quota.platform, quota.project) if quota.quotas else nullcontext():
         yield
 
 
@@ -22,7 +22,7 @@ def load_lock(quota: StorageQuota) -> Iterator[None]:
 def id_lock(platform: Platform, source: Source) -> Iterator[None]:
     """Waits for other loads into the table if they may have the same ids or unique values."""
     with (
-        _locked(platform, f"@{source.table}")
+        _file_lock(platform, f"@{source.table}")
         if (source.event_id or source.unique_columns) and not source.at
         else nullcontext()
     ):
@@ -30,7 +30,7 @@ def id_lock(platform: Platform, source: Source) -> Iterator[None]:
 
 
 @contextmanager
-def _locked(platform: Platform, name: str) -> Iterator[None]:
+def _file_lock(platform: Platform, name: str) -> Iterator[None]:
     folder = platform.home.run / "loads"
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / f"{name}.lock").open("a") as file:

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
 
 
-def left_out_remarks(columns: Mapping[str, str]) -> list[str]:
+def skipped_column_remarks(columns: Mapping[str, str]) -> list[str]:
     """Describes the skipped columns, with one line per reason."""
     reasons: dict[str, list[str]] = {}
     for name, reason in columns.items():

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from tondo.app.catalog.definitions import members_of
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
-from tondo.features.offline.empty_features import listed, outdated_features
+from tondo.features.offline.empty_features import names_with_verb, outdated_features
 from tondo.features.offline.lake import Lake
 
 
@@ -26,15 +26,16 @@ def old_data_remarks(
     if not names or newest is None:
         return []
     age = now - newest
-    age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _rounded(age)
+    age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _format_age(age)
     return [
-        f"The newest event of {view.source.name} is {age_text} old ({written(newest)}), so "
-        f"{listed([f'{view.name}:{name}' for name in names])} empty for every {view.entity.name}. "
+        f"The newest event of {view.source.name} is {age_text} old ({format_time(newest)}), so "
+        f"{names_with_verb([f'{view.name}:{name}' for name in names])} empty for every "
+        f"{view.entity.name}. "
         "Load newer rows and materialize again. To serve past times instead, set "
         'clock="replay" in the feature service.'
     ]
 
 
-def _rounded(length: int) -> str:
+def _format_age(length: int) -> str:
     unit = HOUR if length >= HOUR else SECOND
     return duration(length // unit * unit or length)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from tondo.app.catalog.names import VIEW
-from tondo.app.catalog.view_versions import Defined
+from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_remarks
 from tondo.app.data.service.old_data import old_data_remarks
@@ -22,7 +22,7 @@ from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
-from tondo.app.streams.service.processors import processors_here, running_actor
+from tondo.app.streams.service.processors import open_local_processors, running_actor
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -34,7 +34,7 @@ from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
 from tondo.features.online.cell_errors import CellErrors
-from tondo.features.online.materialize import events_of_entity, view_id
+from tondo.features.online.materialize import entity_events, view_id
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
@@ -42,20 +42,20 @@ from tondo.features.online.store import Cell, Version
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.system.clock import Clock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.offline.upkeep import MaintainedLake
     from tondo.features.online.store import OnlineStore
     from tondo.features.stream.processor import StreamProcessor
 
-_ANSWER_SECONDS, _TOPIC_S = 300.0, 60.0
+_WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
 
 
 def bring_online(
-    platform: Platform, ref: str, until: int | None, advance: Advance
+    platform: Platform, ref: str, until: int | None, advance: ProgressCallback
 ) -> MaterializeResult:
     """Materializes a view and any of its older definitions that are still in use.
 
@@ -64,8 +64,10 @@ def bring_online(
     unknown view or fingerprint, and BadInput for an unused definition.
     """
     main_view, *older_views = _views(platform.defined(), platform.called(VIEW, ref))
-    for source in _with_joined(main_view.source):
-        wait_for_history(platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_S)
+    for source in _input_sources(main_view.source):
+        wait_for_history(
+            platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
+        )
     cut = platform.clock.now() if until is None else until
     result = materialize(platform, main_view, cut, advance)
     older_results = [materialize(platform, view, cut, advance) for view in older_views]
@@ -81,9 +83,9 @@ def bring_online(
     return result
 
 
-def _views(defined: Defined, ref: str) -> list[FeatureView]:
+def _views(defined: ActiveDefinitions, ref: str) -> list[FeatureView]:
     name, _, fingerprint = ref.partition("@")
-    library, older_views = defined.library, [v for v in defined.kept_views() if v.name == name]
+    library, older_views = defined.library, [v for v in defined.retained_views() if v.name == name]
     if not fingerprint:
         return [library.view(name), *older_views]
     library.meaning(name, fingerprint)
@@ -97,7 +99,7 @@ def _views(defined: Defined, ref: str) -> list[FeatureView]:
 
 
 def materialize(
-    platform: Platform, view: FeatureView, cut: int, advance: Advance
+    platform: Platform, view: FeatureView, cut: int, advance: ProgressCallback
 ) -> MaterializeResult:
     """Materializes a view as a new online version; its stream's workers fill the heads first.
 
@@ -107,12 +109,12 @@ def materialize(
     cut; the next materialization includes them. Raises Conflict while another process materializes
     the view.
     """
-    with alone(platform, view, "materialize") as scratch:
+    with materialization_lock(platform, view, "materialize") as scratch:
         return _materialize(platform, view, cut, advance, scratch)
 
 
 @contextmanager
-def alone(platform: Platform, view: FeatureView, work: str) -> Iterator[Path]:
+def materialization_lock(platform: Platform, view: FeatureView, work: str) -> Iterator[Path]:
     """Locks a view so that concurrent materializations cannot take the same version number.
 
     Yields a clean scratch path. ``work`` separates the locks for online versions and outage
@@ -135,23 +137,25 @@ def alone(platform: Platform, view: FeatureView, work: str) -> Iterator[Path]:
 
 
 def _materialize(
-    platform: Platform, view: FeatureView, cut: int, advance: Advance, scratch: Path
+    platform: Platform, view: FeatureView, cut: int, advance: ProgressCallback, scratch: Path
 ) -> MaterializeResult:
     store = platform.online()
     previous = store.versions(view_id(view))[:1]
     cluster = platform.cluster()
-    sources = _with_joined(view.source)
+    sources = _input_sources(view.source)
     if cluster is None:
-        for processor, end in (each for source in sources for each in _here(platform, source)):
+        for processor, end in (
+            each for source in sources for each in _local_processors(platform, source)
+        ):
             processor.catch_up(end, 0)
             processor.land()
-        start_heads = partial(_start_heads_here, platform, view.source)
+        start_heads = partial(_start_heads_locally, platform, view.source)
     else:
         watermarks = [_land_stream(cluster, source) for source in sources]
         watermark = min((time for time in watermarks if time is not None), default=cut)
         if cut <= platform.clock.now():
             cut = min(cut, watermark)
-        start_heads = partial(_start_heads_on, cluster, view)
+        start_heads = partial(_start_heads_on_cluster, cluster, view)
     errors = CellErrors(view, cut)
     report = materialize_view(
         view,
@@ -161,7 +165,7 @@ def _materialize(
         now=platform.clock.now(),
         start_heads=start_heads,
         progress=advance,
-        run=None if cluster is None else _on_ray(cluster, view, advance),
+        run=None if cluster is None else _ray_runner(cluster, view, advance),
         scratch=scratch if cluster is None else platform.exchange() or scratch,
         inspect=errors.count,
     )
@@ -182,7 +186,7 @@ def _materialize(
     return result
 
 
-def _on_ray(cluster: Cluster, view: FeatureView, advance: Advance) -> Runner:
+def _ray_runner(cluster: Cluster, view: FeatureView, advance: ProgressCallback) -> Runner:
     """Runs the tasks of a large materialization on the cluster."""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
@@ -190,7 +194,7 @@ def _on_ray(cluster: Cluster, view: FeatureView, advance: Advance) -> Runner:
     return RayRunner(f"materialize:{view.name}", advance)
 
 
-def to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
+def views_to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
     """The online views that need another materialization to include rows from files.
 
     Their heads only follow the event log, so these rows would be silently missing.
@@ -237,20 +241,20 @@ def get_online(
     shape = request_shape(plan)
     full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
     (served,) = reader.read([full_row], [timestamp])
-    if q is not None and not _is_answered(plan, served):
-        return _offline(platform.lake(), platform.clock, plan, shape, full_row, q, explain)
-    result = _answer(shape, served)
+    if q is not None and not _has_all_views(plan, served):
+        return _read_offline(platform.lake(), platform.clock, plan, shape, full_row, q, explain)
+    result = _online_values(shape, served)
     if explain:
         result["provenance"] = provenance(shape, served, served.at)
     return result
 
 
-def _answer(shape: RequestShape, served: Served) -> OnlineValues:
+def _online_values(shape: RequestShape, served: Served) -> OnlineValues:
     states = dict(zip(shape.outputs, served.states, strict=True))
     return {"values": shape.named(served.values), "states": states}
 
 
-def not_online(online: OnlineStore, plan: ServicePlan) -> list[str]:
+def unmaterialized_views(online: OnlineStore, plan: ServicePlan) -> list[str]:
     """The names of the service's views without an online version; none if the store is down."""
     store = online
     views = {view.view.name: view_id(view.view) for view in plan.views}
@@ -259,7 +263,7 @@ def not_online(online: OnlineStore, plan: ServicePlan) -> list[str]:
     return []
 
 
-def old_data_in(platform: Platform, service: str) -> list[str]:
+def stale_service_remarks(platform: Platform, service: str) -> list[str]:
     """Remarks on the online views of a service whose data is too old for their windows."""
     library, store, remarks = platform.library(), platform.online(), list[str]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
@@ -288,7 +292,10 @@ def land(platform: Platform, library: Library) -> dict[str, int]:
     writers = prediction_writers(ray)
     calls = [running_actor(ray, name).commit.remote() for name in writers]
     calls += [running_actor(ray, name).land.remote() for name in workers]
-    return {n: _rows(a) for n, a in zip([*writers, *workers], answered(ray, calls), strict=True)}
+    return {
+        n: _row_count(a)
+        for n, a in zip([*writers, *workers], wait_for_actors(ray, calls), strict=True)
+    }
 
 
 def prediction_writers(ray: Any) -> list[str]:
@@ -296,19 +303,19 @@ def prediction_writers(ray: Any) -> list[str]:
     return sorted({PREDICTIONS, *(n for n in actor_names(ray) if n.startswith(PREDICTIONS))})
 
 
-def answered(ray: Any, calls: list[Any]) -> list[Any]:
+def wait_for_actors(ray: Any, calls: list[Any]) -> list[Any]:
     """Waits for the results of actor calls. Raises Unavailable if one takes too long."""
     from ray.exceptions import GetTimeoutError
 
     try:
-        return list(ray.get(calls, timeout=_ANSWER_SECONDS))
+        return list(ray.get(calls, timeout=_WORKER_TIMEOUT_S))
     except GetTimeoutError:
         raise Unavailable(
-            f"a worker did not respond within {_ANSWER_SECONDS:g} s", "Run tondo status."
+            f"a worker did not respond within {_WORKER_TIMEOUT_S:g} s", "Run tondo status."
         ) from None
 
 
-def _with_joined(source: Source) -> list[Source]:
+def _input_sources(source: Source) -> list[Source]:
     """Returns the sources of a source's joined views, followed by the source itself."""
     return [*dict.fromkeys(join.view.source for join in source.joined_views), source]
 
@@ -323,38 +330,38 @@ def _land_stream(cluster: Cluster, source: Source) -> int | None:
         calls = [running_actor(ray, EVENTS).settled.remote(source.name)]
     else:
         calls = [worker.settled.remote() for worker in workers]
-    settled = min(answered(ray, calls))
-    answered(ray, [worker.land.remote() for worker in workers])
+    settled = min(wait_for_actors(ray, calls))
+    wait_for_actors(ray, [worker.land.remote() for worker in workers])
     return int(settled)
 
 
-def _start_heads_on(cluster: Cluster, view: FeatureView, version: Version) -> None:
+def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Version) -> None:
     ray = connect(cluster)
     names = [stream_actor(str(view.source.stream), p) for p in range(version.partitions)]
-    answered(ray, [running_actor(ray, n).start_head.remote(asdict(version)) for n in names])
+    wait_for_actors(ray, [running_actor(ray, n).start_head.remote(asdict(version)) for n in names])
 
 
-def _here(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
+def _local_processors(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
     """A stream's processors in this process; none if no event was ever processed."""
     if source.stream is None:
         return
     offsets = (platform.snapshots(source.stream, p).offset() for p in range(source.partitions))
     if (platform.home.stream / source.stream).exists() or any(offsets):
-        yield from processors_here(platform, source)
+        yield from open_local_processors(platform, source)
 
 
-def _start_heads_here(platform: Platform, source: Source, version: Version) -> None:
-    for processor, _ in _here(platform, source):
+def _start_heads_locally(platform: Platform, source: Source, version: Version) -> None:
+    for processor, _ in _local_processors(platform, source):
         processor.start_head(version)
 
 
-def _rows(result: Mapping[str, Any] | int) -> int:
+def _row_count(result: Mapping[str, Any] | int) -> int:
     if isinstance(result, int):
         return result
     return sum(value for value in result.values() if isinstance(value, int))
 
 
-def _is_answered(plan: ServicePlan, served: Served) -> bool:
+def _has_all_views(plan: ServicePlan, served: Served) -> bool:
     """Whether every view could be read; if not, all features of the view are errors."""
     states = defaultdict[str, set[str]](set)
     for output, state in zip(plan.outputs, served.states, strict=True):
@@ -365,8 +372,8 @@ def _is_answered(plan: ServicePlan, served: Served) -> bool:
     return not any(states[role] == {"error"} for role in roles)
 
 
-def _offline(
-    lake: KeptLake,
+def _read_offline(
+    lake: MaintainedLake,
     clock: Clock,
     plan: ServicePlan,
     shape: RequestShape,
@@ -382,7 +389,7 @@ def _offline(
         store.publish(version)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
     served = replace(reader.read([row], [q])[0], positions={}, tiers={})
-    result = _answer(shape, served)
+    result = _online_values(shape, served)
     if explain:
         result["provenance"] = provenance(shape, served, q)
         result["offline"] = {"snapshots": dict(snapshots)}
@@ -399,5 +406,5 @@ def _tails(
     for name, views in roles.items():
         view, snapshot = views[0].view, snapshots[views[0].view.source.table]
         keys = {tuple(row[column] for column in role.key_columns) for role in views}
-        events = pa.concat_tables(events_of_entity(view, lake, snapshot, q, key) for key in keys)
+        events = pa.concat_tables(entity_events(view, lake, snapshot, q, key) for key in keys)
         yield Version(name, 1, q, 0, snapshot), list(tail_cells(view, events, q))

@@ -13,10 +13,10 @@ from pathlib import Path
 import orjson
 
 from tondo.app.errors import DamagedData
-from tondo.features.offline.lake import MARK
+from tondo.features.offline.lake import MARK_PREFIX
 from tondo.features.system.files import atomic_write, unique_temporary
 
-MADE_BY = "project."
+CREATOR_PREFIX = "project."
 """The prefix of the marker files that record which projects created a training set."""
 _ORIGIN = "origin."
 
@@ -52,7 +52,7 @@ def record_origin(folder: Path, origin: Origin) -> None:
         temporary.write_bytes(orjson.dumps(origin.data()))
 
 
-def origins_in(folder: Path) -> list[Origin]:
+def read_origins(folder: Path) -> list[Origin]:
     """The origins of a training set or run; earlier releases recorded none. Raises DamagedData."""
     origins = []
     for path in sorted(folder.glob(f"{_ORIGIN}*.json")):
@@ -65,16 +65,18 @@ def origins_in(folder: Path) -> list[Origin]:
 
 def origin_mark(origin: Origin) -> dict[str, str]:
     """Encodes an origin as a snapshot summary entry, which later snapshots inherit."""
-    return {f"{MARK}{origin.name}": orjson.dumps(origin.data()).decode()}
+    return {f"{MARK_PREFIX}{origin.name}": orjson.dumps(origin.data()).decode()}
 
 
 def marked_origins(summary: Mapping[str, str]) -> list[Origin]:
     """The origins in the summary of a table."""
-    marks = (text for key, text in sorted(summary.items()) if key.startswith(f"{MARK}{_ORIGIN}"))
+    marks = (
+        text for key, text in sorted(summary.items()) if key.startswith(f"{MARK_PREFIX}{_ORIGIN}")
+    )
     # The offsets of a stream named "origin" have the same prefix.
     return [Origin(**orjson.loads(text)) for text in marks if not text.isdigit()]
 
 
-def projects_that_made(folder: Path) -> set[str]:
+def creator_projects(folder: Path) -> set[str]:
     """The projects that created a training set with ``tondo sets create``."""
-    return {path.name.removeprefix(MADE_BY) for path in folder.glob(f"{MADE_BY}*")}
+    return {path.name.removeprefix(CREATOR_PREFIX) for path in folder.glob(f"{CREATOR_PREFIX}*")}

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import policies_of
-from tondo.app.catalog.view_versions import Defined
+from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import OutageSnapshot
-from tondo.app.data.service.online import alone
+from tondo.app.data.service.online import materialization_lock
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
@@ -16,10 +16,12 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.online.materialize import materialize, view_id
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
-def take(platform: Platform, library: Library, advance: Advance) -> list[OutageSnapshot]:
+def take_snapshots(
+    platform: Platform, library: Library, advance: ProgressCallback
+) -> list[OutageSnapshot]:
     """Snapshots each view that tier 1 models read, using the data in the lake.
 
     Raises Conflict if the online store is embedded: a snapshot on the same disk would not help.
@@ -32,8 +34,8 @@ def take(platform: Platform, library: Library, advance: Advance) -> list[OutageS
         )
     now = platform.clock.now()
     reports = []
-    for view in _vital_views(platform, library).values():
-        with alone(platform, view, "outage") as scratch:
+    for view in _views_to_snapshot(platform, library).values():
+        with materialization_lock(platform, view, "outage") as scratch:
             reports.append(
                 materialize(view, lake, store, now, now=now, progress=advance, scratch=scratch)
             )
@@ -48,21 +50,26 @@ def is_due(platform: Platform, library: Library) -> bool:
     if store is None:
         return False
     since = platform.clock.now() - DAY
-    names = _vital_views(platform, library)
+    names = _views_to_snapshot(platform, library)
     return any(all(v.cut < since for v in store.versions(name)) for name in names)
 
 
-def _vital_views(platform: Platform, library: Library) -> Mapping[str, FeatureView]:
+def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, FeatureView]:
     """The views of tier 1 models, without those whose table does not exist yet."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]
-    views = {**vital_views(resources, library), **_learned(platform.defined(), resources)}
+    views = {
+        **tier_1_views(resources, library),
+        **_older_trained_views(platform.defined(), resources),
+    }
     tables = set(platform.lake().tables())
     available = (n for n, v in views.items() if v.source.at is not None or v.source.table in tables)
     return {name: views[name] for name in available}
 
 
-def _learned(defined: Defined, resources: Iterable[Resource]) -> Mapping[str, FeatureView]:
+def _older_trained_views(
+    defined: ActiveDefinitions, resources: Iterable[Resource]
+) -> Mapping[str, FeatureView]:
     """Returns the older view definitions that deployed tier 1 models were trained on."""
     resources = list(resources)
     critical = {policy.family for policy in policies_of(resources) if policy.tier == 1}
@@ -70,12 +77,12 @@ def _learned(defined: Defined, resources: Iterable[Resource]) -> Mapping[str, Fe
     addresses = {resource.address for resource in deployed}
     return {
         view_id(view): view
-        for view in defined.kept_views()
+        for view in defined.retained_views()
         if not addresses.isdisjoint(defined.readers[view.fingerprint])
     }
 
 
-def vital_views(resources: Iterable[Resource], library: Library) -> Mapping[str, FeatureView]:
+def tier_1_views(resources: Iterable[Resource], library: Library) -> Mapping[str, FeatureView]:
     """The views that deployed tier 1 models read, by their names in an online store."""
     resources = list(resources)
     services = {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}

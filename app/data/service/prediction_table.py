@@ -33,10 +33,10 @@ class LakePredictions:
 
     def append(self, table: str, records: pa.Table, digest: str) -> None:
         """Appends a batch under its digest."""
-        name = self._fitting(table, records.schema)
+        name = self._table_for_schema(table, records.schema)
         self.lake.append(name, records, digest=digest)
 
-    def _fitting(self, table: str, schema: pa.Schema) -> str:
+    def _table_for_schema(self, table: str, schema: pa.Schema) -> str:
         """Finds or creates a table with exactly this schema, so nulls never mean absent columns."""
         try:
             fits = _columns(self.lake.describe(table).schema) == _columns(schema)

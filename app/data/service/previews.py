@@ -8,13 +8,13 @@ from typing import Any
 
 from tondo.app.data.results.loading import FilePreview
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.language.expressions import micros
 from tondo.features.offline.lake import with_table_schema
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.preview import preview, suggested, suggested_rules
+from tondo.features.reading.preview import preview, suggested_rules, suggested_schema
 
 
 def preview_file(
@@ -42,7 +42,7 @@ def preview_file(
             }
             for column in result.columns
         ],
-        "schema": "" if schema is not None else suggested(result.columns),
+        "schema": "" if schema is not None else suggested_schema(result.columns),
         "expect": suggested_rules(result.columns),
     }
 
@@ -50,5 +50,5 @@ def preview_file(
 def _value(value: Any) -> Any:
     """Converts a value to JSON-able data, with times in UTC."""
     if isinstance(value, datetime) and value.tzinfo is not None:
-        return written(micros(value))
+        return format_time(micros(value))
     return value if isinstance(value, bool | float | int | list | str | None) else str(value)

@@ -16,22 +16,22 @@ from tondo.app.data.results.joins import (
     TrainingSetRecord,
 )
 from tondo.app.data.service.expired_rows import expired_join_remarks
-from tondo.app.data.service.large_work import join_with
+from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
-from tondo.features.offline.dated_spine import Dates, write_dated_spine
+from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, result_batches
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.label_remarks import horizon_remarks, label_remarks
-from tondo.features.offline.labels import Label, with_label, write_labelled
+from tondo.features.offline.labels import Label, with_label, write_labeled_spine
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.split_remarks import split_remarks
@@ -41,15 +41,15 @@ from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
-    making,
     read_bad_values,
     rebuild,
+    staging_folder,
     training_sets,
 )
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_file, omission_remarks
 from tondo.features.reading.format import Format
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean, is_lake_table
 
 
@@ -61,7 +61,7 @@ class JoinOptions:
     table as it was at that time. ``format`` holds the parsing options.
     """
 
-    spine: Path | Dates
+    spine: Path | DateRange
     time_column: str
     inclusive: bool = False
     label: Label | None = None
@@ -71,24 +71,28 @@ class JoinOptions:
 
 
 def join(
-    platform: Platform, plan: ServicePlan, options: JoinOptions, out: Path, advance: Advance
+    platform: Platform,
+    plan: ServicePlan,
+    options: JoinOptions,
+    out: Path,
+    advance: ProgressCallback,
 ) -> JoinSummary:
     """Joins rows; the result is the same on the cluster and in this process."""
     check_output(out)
-    run = join_with(platform, advance, options.as_of)
+    run = create_join(platform, advance, options.as_of)
     remarks = Remarks()
     with scratch_beside(out) as folder:
         spine, label_snapshots = _spine(platform, plan, options, folder, advance, remarks)
         report = run(plan, spine, out, time_column=options.time_column, inclusive=options.inclusive)
         snapshots = {**label_snapshots, **report.snapshots}
-        result_remarks = list(_remarks_on(platform, plan, options, spine, out, snapshots))
+        result_remarks = list(_join_remarks(platform, plan, options, spine, out, snapshots))
     return {
         "out": report.out,
         "rows": report.rows,
         "features": len(plan.outputs),
         "seconds": report.seconds,
         "snapshots": snapshots,
-        "asOf": None if options.as_of is None else written(options.as_of),
+        "asOf": None if options.as_of is None else format_time(options.as_of),
         "remarks": [
             *remarks.texts(),
             *bad_value_remarks(plan, report.bad_values, report.rows),
@@ -123,12 +127,12 @@ def _spine(
     plan: ServicePlan,
     options: JoinOptions,
     folder: Path,
-    advance: Advance,
+    advance: ProgressCallback,
     remarks: Remarks,
 ) -> tuple[Path, Mapping[str, int]]:
     """The rows to join, with their label, and the snapshots that were read for the label."""
     spine, lake = options.spine, platform.lake()
-    if isinstance(spine, Dates):
+    if isinstance(spine, DateRange):
         advance("find entities", 0, 0)
         snapshots = None if options.as_of is None else snapshots_as_of(plan, lake, options.as_of)
         dated = folder / "dated.parquet"
@@ -142,12 +146,12 @@ def _spine(
     if options.label is None:
         return spine, {}
     labelled = folder / "spine.parquet"
-    report = write_labelled(
+    report = write_labeled_spine(
         plan,
         options.label,
         spine,
         labelled,
-        join_with(platform, advance, options.as_of),
+        create_join(platform, advance, options.as_of),
         time_column=options.time_column,
         inclusive=options.inclusive,
         drop=options.drop,
@@ -180,11 +184,11 @@ def create_set(
     plan: ServicePlan,
     options: JoinOptions,
     splits: Mapping[str, Split],
-    advance: Advance,
+    advance: ProgressCallback,
 ) -> CreatedTrainingSet:
     """Joins rows into a stored training set with its record."""
     lake, folder = platform.lake(), platform.home.training_sets
-    with making(folder) as scratch:
+    with staging_folder(folder) as scratch:
         remarks = Remarks()
         spine, label_snapshots = _spine(platform, plan, options, scratch, advance, remarks)
         training_set = build_training_set(
@@ -195,25 +199,25 @@ def create_set(
             time_column=options.time_column,
             inclusive=options.inclusive,
             splits=splits,
-            join=join_with(platform, advance),
+            join=create_join(platform, advance),
             clock=platform.clock,
         )
     record_origin(Path(training_set.folder), _origin_of(options.label))
     snapshots = {**label_snapshots, **training_set.snapshots}
     result_remarks = [
-        *_remarks_on(platform, plan, options, training_set.spine, training_set.path, snapshots),
+        *_join_remarks(platform, plan, options, training_set.spine, training_set.path, snapshots),
         *split_remarks(training_set, plan),
     ]
     value_remarks = bad_value_remarks(
         plan, read_bad_values(Path(training_set.folder)), training_set.rows
     )
     return {
-        **set_data(training_set),
+        **training_set_record(training_set),
         "remarks": [*remarks.texts(), *value_remarks, *result_remarks],
     }
 
 
-def _remarks_on(
+def _join_remarks(
     platform: Platform,
     plan: ServicePlan,
     options: JoinOptions,
@@ -224,12 +228,14 @@ def _remarks_on(
     """Yields warnings about potentially misleading join results."""
     if options.as_of is not None:
         empty = [table for table, id in snapshots.items() if not id and is_lake_table(table)]
-        yield from (f"{table} was not loaded yet at {written(options.as_of)}." for table in empty)
+        yield from (
+            f"{table} was not loaded yet at {format_time(options.as_of)}." for table in empty
+        )
     string_keys = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
-    if string_keys and not isinstance(options.spine, Dates):
+    if string_keys and not isinstance(options.spine, DateRange):
         keys = (batch.select(string_keys) for batch in result_batches(joined, string_keys))
         yield from key_spelling_remarks(keys, "the spine")
-    if isinstance(options.spine, Dates) and all(v.view.source.has_facts for v in plan.views):
+    if isinstance(options.spine, DateRange) and all(v.view.source.has_facts for v in plan.views):
         yield (
             "These sources have no event times, so every entity of their first load has a row at "
             "every time, even before it existed. Add a view of events, or pass the rows to join."
@@ -259,7 +265,7 @@ def _origin_of(label: Label | None) -> Origin:
 
 def list_sets(home: Home) -> list[TrainingSetRecord]:
     """All training sets, newest first."""
-    return [set_data(training_set) for training_set in training_sets(home.training_sets)]
+    return [training_set_record(training_set) for training_set in training_sets(home.training_sets)]
 
 
 def find_set(home: Home, id: str) -> TrainingSet:
@@ -275,19 +281,19 @@ def find_set(home: Home, id: str) -> TrainingSet:
 
 
 def rebuild_set(
-    platform: Platform, id: str, out: Path | None, advance: Advance
+    platform: Platform, id: str, out: Path | None, advance: ProgressCallback
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set, into ``out`` if given, and compares it with the original.
 
     The ``outcome`` is ``bit-equal``, ``erased``, ``gone`` (a snapshot or table) or ``different``.
     """
     training_set = find_set(platform.home, id)
-    scratch = making(platform.home.training_sets) if out is None else scratch_beside(out)
+    scratch = staging_folder(platform.home.training_sets) if out is None else scratch_beside(out)
     outcome: RebuildAnswer
     with scratch as folder:
         rebuilt_file = folder / "data.parquet"
         try:
-            rebuild(training_set, rebuilt_file, join_with(platform, advance))
+            rebuild(training_set, rebuilt_file, create_join(platform, advance))
             outcome, reason = "bit-equal", f"{training_set.rows:,} rows, {training_set.digest}"
             if out is not None:
                 rebuilt_file.replace(out)
@@ -300,14 +306,14 @@ def rebuild_set(
     return {"id": training_set.id, "answer": outcome, "why": reason}
 
 
-def set_data(training_set: TrainingSet) -> TrainingSetRecord:
+def training_set_record(training_set: TrainingSet) -> TrainingSetRecord:
     """A training set's record as JSON-able data."""
     record: TrainingSetRecord = {
         "id": training_set.id,
         "service": training_set.service,
         "fingerprint": training_set.fingerprint,
         "rows": training_set.rows,
-        "createdAt": written(training_set.created_at),
+        "createdAt": format_time(training_set.created_at),
         "erased": training_set.erased,
         "timeColumn": training_set.time_column,
         "inclusive": training_set.inclusive,
@@ -332,5 +338,5 @@ def _split_data(split: Split) -> SplitByEntity | SplitByTime:
         if split.seed:
             data["seed"] = split.seed
         return data
-    start, end = (None if moment is None else written(moment) for moment in split)
+    start, end = (None if moment is None else format_time(moment) for moment in split)
     return {"from": start, "until": end}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import NamedTuple
 
-from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.served_models import projects_in
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
@@ -13,7 +13,7 @@ from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
-class Limit(NamedTuple):
+class RetentionLimit(NamedTuple):
     """Rows are kept until ``keep`` µs after the time in ``column``; None means forever."""
 
     column: str = ""
@@ -31,9 +31,9 @@ class RowRetention:
         with platform.catalog() as catalog:
             projects = projects_in(catalog.resources("Project"))
             models, applied = catalog.resources("Chain", "ModelFamily"), catalog.resources("Source")
-        self._logs = defaultdict[str, dict[str, Limit]](dict)
-        for name, project in homes_of_logs(models).items():
-            limit = Limit("logged_at", projects[project].keep_predictions)
+        self._logs = defaultdict[str, dict[str, RetentionLimit]](dict)
+        for name, project in prediction_log_projects(models).items():
+            limit = RetentionLimit("logged_at", projects[project].keep_predictions)
             self._logs[table_name(name)][project] = limit
         self._projects = {resource.name: resource.project for resource in applied}
         self._sources = defaultdict[str, list[Source]](list)
@@ -44,7 +44,7 @@ class RowRetention:
             if isinstance(definition, Source):
                 self._applied[definition.table].append(definition)
 
-    def of(self, table: str) -> Limit:
+    def of(self, table: str) -> RetentionLimit:
         """Returns a table's longest retention, or no limit if the time columns differ."""
         logs = self._logs.get(table) or self._logs.get(family_table(table), {})
         sources = self._sources.get(table, [])
@@ -58,17 +58,17 @@ class RowRetention:
         if table.endswith(DEAD_LETTERS):
             writers = self._applied[table.removesuffix(DEAD_LETTERS)]
             writer_limits += [
-                Limit() for each in writers if self._projects[each.name] not in readers
+                RetentionLimit() for each in writers if self._projects[each.name] not in readers
             ]
         return _longest([*map(_limit, sources), *writer_limits])
 
 
-def _limit(source: Source) -> Limit:
-    return Limit(source.event_time, source.keep)
+def _limit(source: Source) -> RetentionLimit:
+    return RetentionLimit(source.event_time, source.keep)
 
 
-def _longest(limits: list[Limit]) -> Limit:
+def _longest(limits: list[RetentionLimit]) -> RetentionLimit:
     times = [limit.keep for limit in limits if limit.keep is not None]
     if len(times) < len(limits) or len({limit.column for limit in limits}) != 1:
-        return Limit()
-    return Limit(limits[0].column, max(times))
+        return RetentionLimit()
+    return RetentionLimit(limits[0].column, max(times))

@@ -15,9 +15,9 @@ from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.upkeep import KeptLake, Span
+from tondo.features.offline.upkeep import ColumnSpan, MaintainedLake
 from tondo.features.online import NOWHERE, Position
-from tondo.features.online.consistency import AT, Logged
+from tondo.features.online.consistency import AT, LoggedRows
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.arms.split import SHADOW
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
@@ -29,13 +29,13 @@ from tondo.training.package.towers import SIDES
 
 Version = tuple[str, int]
 """A model version: its family name and version number."""
-ANSWERED = Condition("arm", "!=", SHADOW)
+NOT_SHADOW = Condition("arm", "!=", SHADOW)
 """Selects the predictions that were returned to a client, excluding shadow traffic."""
-_COMPUTED = pa.array(["none", "stale"])
+_RECOMPUTABLE = pa.array(["none", "stale"])
 """Substitutes whose values can be recomputed: a stale value is correct for its position."""
 MOST_ROWS = 200_000
 """Logs with more rows than this are sampled evenly over time."""
-_PARTS = 50
+_SAMPLE_SLICES = 50
 
 
 def served_versions(lake: Lake, service: str) -> list[Version]:
@@ -50,22 +50,26 @@ def served_versions(lake: Lake, service: str) -> list[Version]:
     return sorted(versions)
 
 
-def may_have_answered(lake: KeptLake, family: str) -> Callable[[int], bool]:
+def may_have_served(lake: MaintainedLake, family: str) -> Callable[[int], bool]:
     """Returns a predicate for whether a version may be in the log, based on file statistics."""
     tables = tables_of(lake, table_name(family))
     spans = [span for table in tables for span in lake.spans(table, "version")]
     return lambda version: any(span.least <= version <= span.most for span in spans)
 
 
-def plan_behind(store: ArtifactStore, gallery: Gallery, version: Version) -> ServicePlan | None:
+def load_version_plan(
+    store: ArtifactStore, gallery: Gallery, version: Version
+) -> ServicePlan | None:
     """The feature plan that a version was trained on; None if its package is missing."""
-    package = package_behind(store, gallery, version)
+    package = load_version_package(store, gallery, version)
     return None if package is None else package.plan
 
 
-def plans_behind(store: ArtifactStore, gallery: Gallery, version: Version) -> list[ServicePlan]:
+def load_version_plans(
+    store: ArtifactStore, gallery: Gallery, version: Version
+) -> list[ServicePlan]:
     """The feature plans of a version and of its parts; none if its package is missing."""
-    package = package_behind(store, gallery, version)
+    package = load_version_package(store, gallery, version)
     if package is None:
         return []
     parts = (
@@ -74,7 +78,9 @@ def plans_behind(store: ArtifactStore, gallery: Gallery, version: Version) -> li
     return [package.plan, *(part.plan for part in parts)]
 
 
-def package_behind(store: ArtifactStore, gallery: Gallery, version: Version) -> Package | None:
+def load_version_package(
+    store: ArtifactStore, gallery: Gallery, version: Version
+) -> Package | None:
     """The package of a version, or None if it is missing."""
     try:
         digest = gallery.get(*version).digest
@@ -83,17 +89,19 @@ def package_behind(store: ArtifactStore, gallery: Gallery, version: Version) -> 
         return None
 
 
-def logged_rows(lake: KeptLake, plan: ServicePlan, versions: Collection[Version]) -> Logged | None:
+def logged_rows(
+    lake: MaintainedLake, plan: ServicePlan, versions: Collection[Version]
+) -> LoggedRows | None:
     """Returns a service's logged rows that these versions served, or None.
 
     Large logs are sampled evenly over time.
     """
-    logs = (_logged(lake, table, plan, versions) for table in _logs(lake))
+    logs = (_read_log(lake, table, plan, versions) for table in _logs(lake))
     parts = [log for log in logs if log is not None]
     if len(parts) < 2:
         return parts[0] if parts else None
     first = parts[0]
-    return Logged(
+    return LoggedRows(
         pa.concat_tables([part.spine for part in parts]),
         {n: pa.concat_arrays([part.values[n] for part in parts]) for n in first.values},
         {r: [p for part in parts for p in part.positions[r]] for r in first.positions},
@@ -101,20 +109,22 @@ def logged_rows(lake: KeptLake, plan: ServicePlan, versions: Collection[Version]
     )
 
 
-def spread(spans: Sequence[Span], window: tuple[int, int]) -> Iterator[tuple[int, int]]:
+def sample_windows(
+    spans: Sequence[ColumnSpan], window: tuple[int, int]
+) -> Iterator[tuple[int, int]]:
     """Yields the whole window, or evenly spaced slices if it has too many rows."""
     start, end = window
     rows = sum(span.rows for span in spans if span.least < end and span.most >= start)
     if rows <= MOST_ROWS:
         yield window
         return
-    step = (end - start) / _PARTS
-    for number in range(_PARTS):
+    step = (end - start) / _SAMPLE_SLICES
+    for number in range(_SAMPLE_SLICES):
         slice_start = start + int(number * step)
         yield slice_start, slice_start + max(int(step * MOST_ROWS / rows), 1)
 
 
-def answered_by(rows: pa.Table, versions: Collection[Version]) -> pa.Table:
+def filter_by_versions(rows: pa.Table, versions: Collection[Version]) -> pa.Table:
     """Filters log rows to the predictions served by these versions."""
     mask = pa.chunked_array([np.zeros(rows.num_rows, dtype=bool)])
     for family, version in versions:
@@ -136,7 +146,7 @@ def rows_of_request(lake: Lake, request: str, *where: Condition) -> Iterator[pa.
             yield rows
 
 
-def log_rows(lake: KeptLake, plan: ServicePlan) -> int:
+def count_log_rows(lake: MaintainedLake, plan: ServicePlan) -> int:
     """Counts the rows in the prediction logs that contain a service's features."""
     outputs = {output.column for output in plan.outputs}
     tables = [table for table in _logs(lake) if outputs <= set(lake.describe(table).schema.names)]
@@ -147,9 +157,9 @@ def _logs(lake: Lake) -> list[str]:
     return [table for table in lake.tables() if table.startswith(LOG_PREFIX)]
 
 
-def _logged(
-    lake: KeptLake, table: str, plan: ServicePlan, versions: Collection[Version]
-) -> Logged | None:
+def _read_log(
+    lake: MaintainedLake, table: str, plan: ServicePlan, versions: Collection[Version]
+) -> LoggedRows | None:
     names = lake.describe(table).schema.names
     outputs = [output.column for output in plan.outputs]
     if not set(outputs) <= set(names):
@@ -163,22 +173,22 @@ def _logged(
         lake.scan(
             table, where=[service_filter, Condition("at", ">=", start), Condition("at", "<", end)]
         )
-        for start, end in spread(spans, window)
+        for start, end in sample_windows(spans, window)
     ]
-    rows = answered_by(pa.concat_tables(parts), versions)
+    rows = filter_by_versions(pa.concat_tables(parts), versions)
     return as_logged(rows, plan) if rows.num_rows else None
 
 
-def as_logged(rows: pa.Table, plan: ServicePlan) -> Logged:
+def as_logged(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
     """Extracts a plan's spine, served values and positions from prediction log rows."""
     features = [name for name in rows.column_names if name not in fixed_columns()]
     positions = [orjson.loads(text) for text in rows.column("positions").to_pylist()]
     outputs = [output.column for output in plan.outputs]
-    return Logged(
+    return LoggedRows(
         spine_of(rows, plan),
         {name: rows.column(name).combine_chunks() for name in outputs},
         {view.role: [_position(p.get(view.role)) for p in positions] for view in plan.views},
-        {name: _checked(rows, features.index(name)) for name in outputs},
+        {name: _checkable_mask(rows, features.index(name)) for name in outputs},
     )
 
 
@@ -205,9 +215,9 @@ def _position(data: Mapping[str, Any] | None) -> Position:
     return Position(data["version"], data["cut"], tuple(data["offsets"]))
 
 
-def _checked(rows: pa.Table, index: int) -> Any:
+def _checkable_mask(rows: pa.Table, index: int) -> Any:
     computed = pc.not_equal(pc.list_element(rows.column("states"), index), "error")
-    is_recomputable = pc.is_in(pc.list_element(rows.column("substitutes"), index), _COMPUTED)
+    is_recomputable = pc.is_in(pc.list_element(rows.column("substitutes"), index), _RECOMPUTABLE)
     return np.asarray(pc.and_(computed, is_recomputable).to_numpy())
 
 
@@ -220,7 +230,7 @@ def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None)
 
     Clients choose request ids, so an id may occur in several projects.
     """
-    for rows in rows_of_request(lake, request, ANSWERED):
+    for rows in rows_of_request(lake, request, NOT_SHADOW):
         matches = rows.filter(pc.equal(request_ids(rows), request))
         if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
             return matches.slice(0, 1)

@@ -13,15 +13,20 @@ from tondo.app.data.results.statistics import (
 from tondo.app.errors import DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
-from tondo.app.times import written
+from tondo.app.installation.jobs.files import write_json_atomically
+from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.offline.statistics import FeatureStatistics, Moments, view_statistics
-from tondo.features.system.progress import Advance
+from tondo.features.offline.statistics import FeatureStatistics, TimeBounds, view_statistics
+from tondo.features.system.progress import ProgressCallback
 
 
 def compute(
-    platform: Platform, library: Library, view: str, between: Moments, rows: int, advance: Advance
+    platform: Platform,
+    library: Library,
+    view: str,
+    between: TimeBounds,
+    rows: int,
+    advance: ProgressCallback,
 ) -> ComputedStatistics:
     """Computes and stores a view's statistics, replacing earlier ones. Raises NotFound."""
     view = library.view(platform.called(VIEW, view)).name
@@ -33,15 +38,15 @@ def compute(
         "fingerprint": stats.fingerprint,
         "table": stats.table,
         "snapshot": stats.snapshot,
-        "at": written(stats.at),
-        "start": None if stats.start is None else written(stats.start),
-        "until": None if stats.until is None else written(stats.until),
+        "at": format_time(stats.at),
+        "start": None if stats.start is None else format_time(stats.start),
+        "until": None if stats.until is None else format_time(stats.until),
         "rows": stats.rows,
         "features": tuple(map(_feature_data, stats.features)),
     }
     path = platform.home.statistics / f"{view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_whole(path, data)
+    write_json_atomically(path, data)
     advance("done", 1, 1)
     return data
 
@@ -65,7 +70,7 @@ def _feature_data(stats: FeatureStatistics) -> FeatureValueStatistics:
     }
 
 
-def kept(home: Home, view: str) -> ComputedStatistics | None:
+def load_statistics(home: Home, view: str) -> ComputedStatistics | None:
     """The stored statistics, or None. Raises DamagedData."""
     path = home.statistics / f"{view}.json"
     if not path.exists():
@@ -87,7 +92,7 @@ def latest_statistics(
 
     They are ``current`` if they were computed for the definition with this ``fingerprint``.
     """
-    stats = kept(home, view)
+    stats = load_statistics(home, view)
     if stats is None:
         return None
     return {

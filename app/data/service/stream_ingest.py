@@ -12,26 +12,31 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.data.results.loading import IngestResult
-from tondo.app.data.service.online import answered
+from tondo.app.data.service.online import wait_for_actors
 from tondo.app.errors import BadInput
 from tondo.app.installation.actor_names import EVENTS, stream_actors
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
-from tondo.app.streams.service.processors import processors_here, running_actor
+from tondo.app.streams.service.processors import open_local_processors, running_actor
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.ingest import BROKEN, REASON, dead_letter_name, open_rows
+from tondo.features.offline.ingest import REASON, RULE_VIOLATION_PREFIX, dead_letter_name, open_rows
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import Lake, source_table
-from tondo.features.offline.load_review import added_rows, conflict_remark, conflicts_in, rows_text
-from tondo.features.offline.open_schema import Needed
+from tondo.features.offline.load_review import (
+    added_rows,
+    conflict_remark,
+    find_conflicts,
+    rows_text,
+)
+from tondo.features.offline.open_schema import RequiredColumns
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import OUTCOMES
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 def ingest_stream(
@@ -39,9 +44,9 @@ def ingest_stream(
     source: Source,
     files: Sequence[Path],
     again: bool,
-    advance: Advance,
+    advance: ProgressCallback,
     format: Format | None = None,
-    needed: Needed | None = None,
+    needed: RequiredColumns | None = None,
 ) -> IngestResult:
     """Appends files to the source's event log and waits until their rows are in the lake.
 
@@ -57,16 +62,16 @@ def ingest_stream(
     source, typed_files, skipped_columns = open_rows(lake, source, files, format, needed)
     folder = platform.home.log / str(source.stream) / "files"
     admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
-    before = _brought_in(platform, source)
-    dead_letter_snapshot = _letters_snapshot(lake, source)
+    before = _flush_and_count(platform, source)
+    dead_letter_snapshot = _dead_letter_snapshot(lake, source)
     conflicts = [*_conflicts(lake, source, typed_files)]
-    with closing(_log(platform, source)) as log:
+    with closing(_open_log(platform, source)) as log:
         writer: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
         report = append_files(
             writer, source, typed_files, folder, again=again, progress=advance, admit=admit
         )
     advance("landing", 0, 0)
-    after = _brought_in(platform, source)
+    after = _flush_and_count(platform, source)
     counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}
     violations = _broken_rules(lake, source, dead_letter_snapshot)
     has_table = source.table in lake.tables()
@@ -99,7 +104,7 @@ def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterat
         tables = (table for file in copies for table in file.tables())
         return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
 
-    conflicts = conflicts_in(read, source, source.id_columns)
+    conflicts = find_conflicts(read, source, source.id_columns)
     yield from conflict_remark(conflicts, source.id_columns, "the first one in the log")
     if source.table in lake.tables() and not lake.describe(source.table).spec.lacking(
         source_table(source)
@@ -113,19 +118,25 @@ def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterat
             )
 
 
-def _letters_snapshot(lake: Lake, source: Source) -> int | None:
+def _dead_letter_snapshot(lake: Lake, source: Source) -> int | None:
     name = dead_letter_name(source)
     return lake.describe(name).snapshot if name in lake.tables() else None
 
 
 def _broken_rules(lake: Lake, source: Source, since: int | None) -> dict[str, int]:
     """Counts the events that each rule rejected since a dead-letter table snapshot."""
-    latest = _letters_snapshot(lake, source)
+    latest = _dead_letter_snapshot(lake, source)
     if latest is None or source.expect is None or source.keeps_unexpected:
         return {}
     read = added_rows(lake, dead_letter_name(source), since, latest)
     reasons = (reason for rows in read([REASON]) for reason in rows[REASON].to_pylist())
-    return dict(Counter(why.removeprefix(BROKEN) for why in reasons if why.startswith(BROKEN)))
+    return dict(
+        Counter(
+            why.removeprefix(RULE_VIOLATION_PREFIX)
+            for why in reasons
+            if why.startswith(RULE_VIOLATION_PREFIX)
+        )
+    )
 
 
 class ForwardedLog:
@@ -138,31 +149,31 @@ class ForwardedLog:
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
         """Adds rows in their order and returns the offset after the last one, once durable."""
         writer = running_actor(self._ray, EVENTS)
-        (end,) = answered(self._ray, [writer.append.remote(self._source, partition, rows)])
+        (end,) = wait_for_actors(self._ray, [writer.append.remote(self._source, partition, rows)])
         return int(end)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._log, name)
 
 
-def _brought_in(platform: Platform, source: Source) -> dict[str, int]:
+def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
     """Flushes the event log to the lake, and returns the total event counts by outcome."""
     cluster, stats = platform.cluster(), list[Mapping[str, Any]]()
     if cluster is None:
-        for processor, end in processors_here(platform, source):
+        for processor, end in open_local_processors(platform, source):
             processor.catch_up(end, 0)
             processor.land()
             stats.append(processor.stats())
     else:
-        with closing(_log(platform, source)) as log:
+        with closing(_open_log(platform, source)) as log:
             ends = [log.end(partition) for partition in range(source.partitions)]
         ray = connect(cluster)
         workers = [running_actor(ray, name) for name in stream_actors(source)]
         calls = [w.catch_up.remote(end, 0) for w, end in zip(workers, ends, strict=True)]
-        stats = answered(ray, calls)
-        answered(ray, [worker.land.remote() for worker in workers])
+        stats = wait_for_actors(ray, calls)
+        wait_for_actors(ray, [worker.land.remote() for worker in workers])
     return {outcome: sum(each[outcome] for each in stats) for outcome in OUTCOMES}
 
 
-def _log(platform: Platform, source: Source) -> Any:
+def _open_log(platform: Platform, source: Source) -> Any:
     return platform.event_log(str(source.stream), source.partitions)

@@ -7,16 +7,16 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.resources import DEFINITIONS, Resource
-from tondo.app.data.service.origins import MADE_BY, projects_that_made
+from tondo.app.data.service.origins import CREATOR_PREFIX, creator_projects
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.operations.permissions import of_caller
-from tondo.app.operations.project_lookup import families_in
-from tondo.app.operations.reach import Reach
+from tondo.app.operations.permissions import scope_to_caller
+from tondo.app.operations.project_lookup import projects_by_family
+from tondo.app.operations.reach import ChangePermissions
 from tondo.features.definitions.sources import DEAD_LETTERS
 from tondo.features.offline.training_set import TrainingSet, training_sets
 from tondo.serving.prediction_logs.buffer import family_table, table_name
@@ -34,7 +34,7 @@ def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
     ]
     tables = {source["table"] for source in definitions if source.get("at") is None}
     logs = defaultdict[str, list[bool]](list)  # two names can lead to one table
-    for name, project in homes_of_logs(resources).items():
+    for name, project in prediction_log_projects(resources).items():
         logs[table_name(name)].append(who.may(Role.VIEWER, project))
     visible_logs = {table for table, are_visible in logs.items() if all(are_visible)}
     lake = platform.lake() if platform.has_lake else None
@@ -57,13 +57,13 @@ def _declared_tables(resources: Iterable[Resource]) -> set[str]:
     return {table + suffix for table in tables for suffix in ("", DEAD_LETTERS)}
 
 
-def mark_set(platform: Platform, who: Identity, id: str) -> None:
+def record_set_creator(platform: Platform, who: Identity, id: str) -> None:
     """Records the caller's current project as a creator of a training set."""
-    project = of_caller(platform, who).project
+    project = scope_to_caller(platform, who).project
     with platform.catalog() as catalog:
         is_known = catalog.find("Project", project) is not None
     if is_known and who.may(Role.DEVELOPER, project):
-        (platform.home.training_sets / id / f"{MADE_BY}{project}").touch()
+        (platform.home.training_sets / id / f"{CREATOR_PREFIX}{project}").touch()
 
 
 def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
@@ -77,11 +77,11 @@ def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
         return sets
     with platform.catalog() as catalog:
         resources = catalog.resources(*DEFINITIONS, "Project")
-    reach, projects_by_set = Reach(resources), _trained_on(platform)
+    reach, projects_by_set = ChangePermissions(resources), _projects_by_training_set(platform)
 
     def is_visible(training_set: TrainingSet) -> bool:
         views = [f"FeatureView/{part['view']['name']}" for part in training_set.plan["views"]]
-        projects = projects_that_made(Path(training_set.folder)) | projects_by_set[
+        projects = creator_projects(Path(training_set.folder)) | projects_by_set[
             training_set.id
         ] or _sole_reader(reach, resources, training_set, views)
         is_readable = all(who.may(role, project) for role, project in reach.reading(views))
@@ -103,9 +103,9 @@ def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
     return matching[0]
 
 
-def _trained_on(platform: Platform) -> defaultdict[str, set[str]]:
+def _projects_by_training_set(platform: Platform) -> defaultdict[str, set[str]]:
     """Maps each training set to the projects that trained a model on it."""
-    families, projects = families_in(platform), defaultdict[str, set[str]](set)
+    families, projects = projects_by_family(platform), defaultdict[str, set[str]](set)
     with platform.gallery() as gallery:
         for version in gallery.list():
             projects[version.lineage.training_set].add(families.get(version.family, ""))
@@ -113,7 +113,10 @@ def _trained_on(platform: Platform) -> defaultdict[str, set[str]]:
 
 
 def _sole_reader(
-    reach: Reach, resources: Collection[Resource], training_set: TrainingSet, views: Sequence[str]
+    reach: ChangePermissions,
+    resources: Collection[Resource],
+    training_set: TrainingSet,
+    views: Sequence[str],
 ) -> set[str]:
     """The only project that can read the features of a set with no recorded creator, if any."""
     service = f"FeatureService/{training_set.service}"

@@ -7,14 +7,22 @@ from typing import TYPE_CHECKING, Annotated, Any
 import orjson
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import Usage
-from tondo.app.terminal.output import Output, OutputOption, aligned, as_json, brief, note, show_one
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    align_columns,
+    as_json,
+    format_short_time,
+    note,
+    show_one,
+)
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import PredictionExplanation
 
-_WIDEST = 60
+_MAX_VALUE_WIDTH = 60
 
 
 def predict(
@@ -33,14 +41,14 @@ def predict(
     """Send one request to the prediction service."""
     if example == bool(body):
         raise Usage("expected exactly one request", "Pass either --example or --json.")
-    installation = here()
+    installation = current_client()
     if example:
         sample = installation.example(model)
         for line in (sample["predict"], *sample.get("remarks", ())):
             note(line)
         request = sample["request"]
     else:
-        request = _parsed(body)
+        request = _parse_json(body)
     response = installation.ask_model(model, request, explain=explain)
     show_one(response, output, lambda: as_json(response))
 
@@ -59,37 +67,37 @@ def explain(
     The contributions of all features and the base add up to the score.
     """
 
-    explanation = here().explain(request_id, of=part)
-    show_one(explanation, output, lambda: _explained(explanation))
+    explanation = current_client().explain(request_id, of=part)
+    show_one(explanation, output, lambda: _format_explanation(explanation))
 
 
-def _explained(explanation: PredictionExplanation) -> str:
+def _format_explanation(explanation: PredictionExplanation) -> str:
     """Formats the score and one line per feature, most important first."""
     name = f"{explanation['answer']} {explanation['part']}".strip()
     unit = f" ({explanation['unit']} {explanation['total']:+.4f})" if explanation["unit"] else ""
     rows = [[f"{explanation['base']:+.4f}", "base", ""]]
     rows += [
-        [f"{row['contribution']:+.4f}", row["feature"], _brief(row["value"])]
+        [f"{row['contribution']:+.4f}", row["feature"], _format_value(row["value"])]
         for row in explanation["contributions"]
     ]
     error = f"Sampled values, with a standard error of up to {explanation['error']:.2g}."
     return "\n".join(
         [
-            f"{explanation['model']} at {brief(explanation['at'])}: "
+            f"{explanation['model']} at {format_short_time(explanation['at'])}: "
             f"{name} {explanation['score']:.4f}{unit}",
             "",
-            *aligned([["ADDS", "FEATURE", "VALUE"], *rows]),
+            *align_columns([["ADDS", "FEATURE", "VALUE"], *rows]),
             *(["", error] if explanation["error"] else []),
         ]
     )
 
 
-def _brief(value: Any) -> str:
+def _format_value(value: Any) -> str:
     text = "missing" if value is None else f"{value:g}" if isinstance(value, float) else str(value)
-    return text if len(text) <= _WIDEST else f"{text[:_WIDEST]}…"
+    return text if len(text) <= _MAX_VALUE_WIDTH else f"{text[:_MAX_VALUE_WIDTH]}…"
 
 
-def _parsed(text: str) -> Any:
+def _parse_json(text: str) -> Any:
     try:
         return orjson.loads(text)
     except orjson.JSONDecodeError as error:

@@ -7,9 +7,16 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, aligned, brief, say, show_one
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    align_columns,
+    format_short_time,
+    say,
+    show_one,
+)
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import RolloutStage, RolloutStatus
@@ -18,40 +25,40 @@ app = typer.Typer(help="Watch and control the rollout of new versions.", no_args
 
 Name = Annotated[str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")]
 Reason = Annotated[str, typer.Option(help="The reason, for the audit log.")]
-_Order = Literal["pause", "resume", "promote", "abort"]
+_Action = Literal["pause", "resume", "promote", "abort"]
 
 
 @app.command()
 def status(name: Name, output: OutputOption = Output.table) -> None:
     """Show the stages of a rollout and the results of the latest one."""
-    data = here().rollout(name)
-    show_one(data, output, lambda: _text(data))
+    data = current_client().rollout(name)
+    show_one(data, output, lambda: _format_status(data))
 
 
-def _ordering(order: _Order) -> Callable[..., None]:
+def _action_command(order: _Action) -> Callable[..., None]:
     def command(name: Name, reason: Reason = "") -> None:
         with usage():
-            result = here().rollout(name, order, reason=reason)
+            result = current_client().rollout(name, order, reason=reason)
         say(f"{result['phase']}: {result['message']}")
 
     return command
 
 
-_ORDERS: dict[_Order, str] = {
+_ACTION_HELP: dict[_Action, str] = {
     "pause": "Pause the rollout at its current traffic split.",
     "resume": "Continue a paused rollout, or retry one that was rolled back.",
     "promote": "Give the new version all traffic now, or start despite a spent error budget.",
     "abort": "Roll the new version back.",
 }
-for order, meaning in _ORDERS.items():
-    app.command(order, help=meaning)(_ordering(order))
+for order, meaning in _ACTION_HELP.items():
+    app.command(order, help=meaning)(_action_command(order))
 
 
 @app.command()
 def undo(name: Name, reason: Reason = "") -> None:
     """Return to the previous version, restoring the alias or pinned version number."""
     with usage():
-        result = here().rollout(name, "undo", reason=reason)
+        result = current_client().rollout(name, "undo", reason=reason)
     say(f"{name} is reverting from version {result['from']} to version {result['to']}")
 
 
@@ -61,24 +68,32 @@ def check(name: Name, output: OutputOption = Output.table) -> None:
 
     A new version that is clearly worse is rolled back.
     """
-    result = here().check_rollout(name)
+    result = current_client().check_rollout(name)
     counts = f"{result['new']:,} predictions by the new version and {result['current']:,}"
     text = result["worse"] or result["lacks"] or f"{counts} by the current one have a known outcome"
     show_one(result, output, lambda: text)
 
 
-def _text(data: RolloutStatus) -> str:
+def _format_status(data: RolloutStatus) -> str:
     lines = [f"{data['deployment']}: {data['phase'] or 'no status yet'}: {data['message']}"]
     lines += [f"Hint: {data['hint']}"] if data["hint"] else []
     if data["stages"]:
-        rows = [[_share(s), s["for"], brief(s["since"]), brief(s["until"])] for s in data["stages"]]
-        lines += ["", *aligned([["STAGE", "FOR", "SINCE", "UNTIL"], *rows])]
+        rows = [
+            [
+                _stage_label(s),
+                s["for"],
+                format_short_time(s["since"]),
+                format_short_time(s["until"]),
+            ]
+            for s in data["stages"]
+        ]
+        lines += ["", *align_columns([["STAGE", "FOR", "SINCE", "UNTIL"], *rows])]
     if data["counts"]:
         names: Final = ("requests", "failed", "degraded", "late")
         rows = [[arm, *(f"{c[name]:,}" for name in names)] for arm, c in data["counts"].items()]
-        lines += ["", *aligned([["VERSION", *map(str.upper, names)], *rows])]
+        lines += ["", *align_columns([["VERSION", *map(str.upper, names)], *rows])]
     return "\n".join(lines)
 
 
-def _share(stage: RolloutStage) -> str:
+def _stage_label(stage: RolloutStage) -> str:
     return f"{stage['percent']:g}%" if stage["percent"] else stage["arm"]

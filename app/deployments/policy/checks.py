@@ -62,7 +62,7 @@ STRICT_TIER = 1
 
 def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
     """Raises DefinitionError if a rollout splits on unknown fields or lacks a required stage."""
-    strict, services = _strict(resources), services_of(resources)
+    strict, services = _strict_projects(resources), services_of(resources)
     for resource in resources:
         if resource.kind != "Deployment":
             continue
@@ -102,9 +102,11 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
         _check_units(resource, "by", by, {**plan.key_columns, **plan.request_columns})
 
 
-def unstaged(resources: Sequence[Resource], touched: Collection[str]) -> Iterator[str]:
+def missing_rollout_warnings(
+    resources: Sequence[Resource], touched: Collection[str]
+) -> Iterator[str]:
     """Yields a warning for each ``touched`` tier 1 deployment without a rollout."""
-    strict = _strict(resources)
+    strict = _strict_projects(resources)
     for resource in resources:
         if resource.kind != "Deployment" or not {resource.address} & set(touched):
             continue
@@ -115,7 +117,7 @@ def unstaged(resources: Sequence[Resource], touched: Collection[str]) -> Iterato
             )
 
 
-def _strict(resources: Sequence[Resource]) -> set[str]:
+def _strict_projects(resources: Sequence[Resource]) -> set[str]:
     """Returns the names of the tier 1 projects."""
     projects = (r for r in resources if r.kind == "Project")
     return {r.name for r in projects if ProjectSpec.model_validate(r.spec).tier == STRICT_TIER}

@@ -24,9 +24,9 @@ ALPHA = 0.001
 """The chance of a false alarm for each guard and stage."""
 _Z = NormalDist().inv_cdf(1 - ALPHA)
 _HALVINGS = 10
-_LEAST = 1e-6
-_PLACES = np.linspace(0.005, 0.995, 100)
-_ENOUGH, _TYPICAL = 100, 1_000
+_EPSILON = 1e-6
+_QUANTILES = np.linspace(0.005, 0.995, 100)
+_MIN_OUTCOMES, _TYPICAL_OUTCOMES = 100, 1_000
 """The minimum and the typical number of outcomes in a comparison."""
 
 
@@ -104,18 +104,18 @@ def decide(
         return Stop(violation)
     remaining = since + stage.length - now
     if remaining > 0:
-        return Wait(f"{_roughly(new.requests)} requests so far")
+        return Wait(f"{_format_count(new.requests)} requests so far")
     if new.requests < spec.min_requests:
-        message = f"only {_roughly(new.requests)} requests, of {spec.min_requests:,} needed"
+        message = f"only {_format_count(new.requests)} requests, of {spec.min_requests:,} needed"
         return Wait(message, unsure=True)
-    shift = stage.arm == SHADOW and scores_moved(new.scores, current.scores, spec.abort_if.scores)
+    shift = stage.arm == SHADOW and score_shift(new.scores, current.scores, spec.abort_if.scores)
     if shift:
         hint = "If that is intended, raise rollout.abort_if.scores first."
         return Stop(shift, hint)
     return Next()
 
 
-def _roughly(count: int) -> str:
+def _format_count(count: int) -> str:
     """Formats a rounded count, so that the status does not change with every request."""
     if count <= 10:
         return str(count)
@@ -132,7 +132,7 @@ def breach(new: Tally, current: Tally, limits: AbortSpec) -> str:
     }
     for name, (count, baseline, outcome) in guards.items():
         allowed = getattr(limits, name)
-        if is_higher(count, new.requests, highest(baseline, current.requests) + allowed):
+        if is_higher(count, new.requests, rate_upper_bound(baseline, current.requests) + allowed):
             reason = f": {new.reason}" if name == "errors" and new.reason else ""
             return (
                 f"{count:,} of its {new.requests:,} requests {outcome}, and {baseline:,} of "
@@ -141,7 +141,7 @@ def breach(new: Tally, current: Tally, limits: AbortSpec) -> str:
     return ""
 
 
-def highest(count: int, total: int) -> float:
+def rate_upper_bound(count: int, total: int) -> float:
     """The highest rate that is plausible after ``count`` of ``total`` (Wilson's upper bound)."""
     if not total:
         return 1.0
@@ -152,7 +152,7 @@ def highest(count: int, total: int) -> float:
 
 def is_higher(count: int, total: int, rate: float) -> bool:
     """Whether ``count`` of ``total`` shows that the true rate is above ``rate``."""
-    rate = max(rate, _LEAST)
+    rate = max(rate, _EPSILON)
     if rate >= 1 or count <= rate * total:
         return False
     # Alternatives between the allowed rate and 1, closer to the allowed one with each halving.
@@ -173,35 +173,35 @@ def errors_are_larger(new: Floats, current: Floats, allowed: float, *, is_paired
     """
     limit = current * (1 + allowed)
     if is_paired:
-        return lowest_mean(new - limit) > 0
-    return lowest_mean(new) + lowest_mean(-limit) > 0
+        return mean_lower_bound(new - limit) > 0
+    return mean_lower_bound(new) + mean_lower_bound(-limit) > 0
 
 
-def lowest_mean(values: Floats) -> float:
+def mean_lower_bound(values: Floats) -> float:
     """Returns a lower bound on the mean that stays valid as the sample grows.
 
     This is the lower end of an asymptotic confidence sequence (Waudby-Smith and others), which is
-    narrowest after about ``_TYPICAL`` values.
+    narrowest after about ``_TYPICAL_OUTCOMES`` values.
     """
     count = len(values)
-    if count < _ENOUGH:
+    if count < _MIN_OUTCOMES:
         return -math.inf
     strict = -2 * math.log(ALPHA)
-    grown = count * (strict + math.log(strict) + 1) / _TYPICAL
+    grown = count * (strict + math.log(strict) + 1) / _TYPICAL_OUTCOMES
     width = 2 * (grown + 1) / (count * grown) * math.log(math.sqrt(grown + 1) / ALPHA)
     return float(np.mean(values) - np.std(values) * math.sqrt(width))
 
 
-def scores_moved(new: Sequence[float], current: Sequence[float], allowed: float) -> str:
+def score_shift(new: Sequence[float], current: Sequence[float], allowed: float) -> str:
     """Describes the score shift between two versions if it exceeds ``allowed``, or returns "".
 
     The shift is the Wasserstein distance in standard deviations of the current scores. Unlike a
     binned distance, it is small if one model predicts 0.181 where the other predicts 0.180.
     """
     spread = float(np.std(current)) if len(current) else 0.0
-    if not len(new) or spread < _LEAST:
+    if not len(new) or spread < _EPSILON:
         return ""  # a single kind of request, or a constant, says nothing about others
-    shift = np.abs(np.quantile(new, _PLACES) - np.quantile(current, _PLACES)).mean()
+    shift = np.abs(np.quantile(new, _QUANTILES) - np.quantile(current, _QUANTILES)).mean()
     if shift / spread <= allowed:
         return ""
     return (

@@ -28,19 +28,19 @@ from tondo.app.catalog.deployment_status import (
     VALIDATING,
     Candidate,
     Counts,
-    Progress,
     Replica,
-    Verdict,
-    enter,
+    RolloutProgress,
+    ValidationVerdict,
+    enter_phase,
 )
 from tondo.app.catalog.specs import RolloutSpec
 from tondo.app.deployments.policy import rollout_hints as hints
 from tondo.app.deployments.policy.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.errors import Conflict
 from tondo.app.retries import backoff
-from tondo.serving.arms.evidence import Tally, merged
-from tondo.serving.arms.split import served_as
-from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs
+from tondo.serving.arms.evidence import Tally, merge_tallies
+from tondo.serving.arms.split import serving_name
+from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Deployment:
     part: str = ""
     rollout: RolloutSpec | None = None
     replicas: str = "shared"
-    needs: Needs = NOTHING
+    needs: Needs = NO_RESOURCES
     late_us: int = 0
     frozen: bool = False
 
@@ -72,12 +72,12 @@ Replicas = Sequence[Replica] | None
 
 def advance(
     deployment: Deployment,
-    progress: Progress,
+    progress: RolloutProgress,
     target: Candidate | str,
     replicas: Replicas,
     now: int,
     staging_timeout: int,
-) -> Progress:
+) -> RolloutProgress:
     """The next state of a deployment; the same state if there is nothing to do but wait.
 
     ``target`` is the resolved version, or why there is none. Validation happens elsewhere: a
@@ -90,185 +90,199 @@ def advance(
         phase = DEGRADED if progress.serving else PENDING
         hint = hints.without_version(deployment.family, deployment.reference)
         state = replace(progress, target=None, verdict=None, stage=-1, retries=0)
-        return enter(state, phase, now, target, hint=hint)
+        return enter_phase(state, phase, now, target, hint=hint)
     if progress.target != target:
         return _retarget(progress, target, now)
     if progress.phase == VALIDATING:
-        return _validated(deployment, progress, target, now)
+        return _apply_verdict(deployment, progress, target, now)
     if progress.phase in (SUPERSEDED, PENDING):
         return _begin(progress, target, now)
     if progress.stage >= 0:
-        return _beside(deployment, progress, target, replicas, now, staging_timeout)
+        return _advance_stage(deployment, progress, target, replicas, now, staging_timeout)
     if progress.phase in (STAGING, PROMOTING):
-        return _staged(deployment, progress, target, replicas, now, staging_timeout)
+        return _advance_staging(deployment, progress, target, replicas, now, staging_timeout)
     if progress.phase == ROLLING_BACK:
         good = progress.serving
         assert good is not None
-        if _loading(deployment.model, good, replicas)[0]:
+        if _load_status(deployment.model, good, replicas)[0]:
             return progress
-        return enter(progress, ROLLED_BACK, now, progress.message + _still(good), progress.hint)
-    return _kept(deployment, progress, target, replicas, now)
+        return enter_phase(
+            progress, ROLLED_BACK, now, progress.message + _serving_suffix(good), progress.hint
+        )
+    return _verify_serving(deployment, progress, target, replicas, now)
 
 
-def _retarget(progress: Progress, target: Candidate, now: int) -> Progress:
+def _retarget(progress: RolloutProgress, target: Candidate, now: int) -> RolloutProgress:
     state = replace(progress, target=target, verdict=None, stage=-1, retries=0)
     is_in_flight = progress.stage >= 0 or progress.phase in (VALIDATING, STAGING, PROMOTING)
     if is_in_flight and progress.target is not None:
         message = f"version {progress.target.version} was superseded by {target.version}"
-        return enter(state, SUPERSEDED, now, message)
+        return enter_phase(state, SUPERSEDED, now, message)
     return _begin(state, target, now)
 
 
-def _begin(progress: Progress, target: Candidate, now: int) -> Progress:
+def _begin(progress: RolloutProgress, target: Candidate, now: int) -> RolloutProgress:
     """Starts validating the target, or loads it directly if it has served before."""
     if target in (progress.serving, progress.previous):
-        return enter(progress, STAGING, now, f"returning to version {target.version}")
-    return enter(progress, VALIDATING, now, f"checking version {target.version}")
+        return enter_phase(progress, STAGING, now, f"returning to version {target.version}")
+    return enter_phase(progress, VALIDATING, now, f"checking version {target.version}")
 
 
-def _validated(deployment: Deployment, progress: Progress, target: Candidate, now: int) -> Progress:
+def _apply_verdict(
+    deployment: Deployment, progress: RolloutProgress, target: Candidate, now: int
+) -> RolloutProgress:
     verdict = progress.verdict
     if verdict is None:
         return progress
-    name, suffix = f"version {target.version}", _still(progress.serving)
+    name, suffix = f"version {target.version}", _serving_suffix(progress.serving)
     if verdict.transient:
         message = f"{name} could not be checked and will be retried: {verdict.refused}{suffix}"
-        return _timed_out(deployment.name, progress, message, now)
+        return _handle_timeout(deployment.name, progress, message, now)
     if verdict.refused:
         message = f"{name} was refused: {verdict.refused}{suffix}"
-        return enter(progress, DEGRADED, now, message, _refusal_hint(deployment.name, progress))
+        return enter_phase(
+            progress, DEGRADED, now, message, _refusal_hint(deployment.name, progress)
+        )
     if progress.serving is None:
-        return enter(progress, STAGING, now, f"loading {name}")
+        return enter_phase(progress, STAGING, now, f"loading {name}")
     if verdict.hint:
         message = f"{name} is waiting until its features are online{suffix}"
-        return _waiting(progress, message, verdict.hint, _LOOK, now)
+        return _wait_for_features(progress, message, verdict.hint, _POLL_INTERVAL, now)
     if verdict.unfamiliar:
         why = f"these inputs differ from its training data: {verdict.unfamiliar}"
         message = f"{name} is on hold because {why}{suffix}"
-        return _waiting(progress, message, hints.unfamiliar(deployment.name), 12 * _LOOK, now)
+        return _wait_for_features(
+            progress, message, hints.unfamiliar(deployment.name), 12 * _POLL_INTERVAL, now
+        )
     if deployment.rollout is None:
-        return enter(progress, STAGING, now, f"loading {name}")
+        return enter_phase(progress, STAGING, now, f"loading {name}")
     if deployment.frozen:
         message = f"{name} is on hold because the error budget is spent"
         hint = hints.frozen(deployment.name)
-        return enter(replace(progress, retries=0), VALIDATING, now, message, hint)
-    return begun(progress, now)
+        return enter_phase(replace(progress, retries=0), VALIDATING, now, message, hint)
+    return start_rollout(progress, now)
 
 
-def _waiting(progress: Progress, message: str, hint: str, interval: int, now: int) -> Progress:
+def _wait_for_features(
+    progress: RolloutProgress, message: str, hint: str, interval: int, now: int
+) -> RolloutProgress:
     """Waits for a version's features, validating again after ``interval`` µs."""
     if progress.hint != hint:
-        return replace(enter(progress, VALIDATING, now, message, hint), began=now, retries=0)
+        return replace(enter_phase(progress, VALIDATING, now, message, hint), began=now, retries=0)
     is_due = now - progress.began >= interval
     return replace(progress, verdict=None, began=now) if is_due else progress
 
 
-def _timed_out(name: str, progress: Progress, message: str, now: int) -> Progress:
+def _handle_timeout(
+    name: str, progress: RolloutProgress, message: str, now: int
+) -> RolloutProgress:
     """Stays in ``Validating``, and retries the validation after a backoff."""
     hint = f"To retry now: tondo rollout resume {name}"
     if progress.hint != hint:
-        return replace(enter(progress, VALIDATING, now, message, hint), began=now)
-    return _retried(progress, now) if now - progress.began >= _pause(progress) else progress
+        return replace(enter_phase(progress, VALIDATING, now, message, hint), began=now)
+    return _retry(progress, now) if now - progress.began >= _retry_delay(progress) else progress
 
 
-def _pause(progress: Progress) -> int:
+def _retry_delay(progress: RolloutProgress) -> int:
     """Returns the retry delay (µs). Gate checks are cheap, so only loading backs off."""
     assert progress.verdict is not None
     is_costly = progress.verdict.transient
-    return backoff(progress.retries, _RETRY, _LONGEST_PAUSE) if is_costly else _RETRY
+    return backoff(progress.retries, _RETRY, _MAX_BACKOFF) if is_costly else _RETRY
 
 
-def _retried(progress: Progress, now: int) -> Progress:
+def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
     assert progress.verdict is not None
     message = f"retrying: {progress.verdict.refused}"
     state = replace(progress, verdict=None, retries=progress.retries + 1)
-    return enter(state, VALIDATING, now, message)
+    return enter_phase(state, VALIDATING, now, message)
 
 
-def _refusal_hint(name: str, progress: Progress) -> str:
+def _refusal_hint(name: str, progress: RolloutProgress) -> str:
     advice = progress.verdict.hint if progress.verdict else ""
     has_fallback = progress.serving not in (None, progress.target) or progress.previous is not None
     return hints.after_refusal(name, advice, has_fallback=has_fallback)
 
 
-def begun(progress: Progress, now: int) -> Progress:
+def start_rollout(progress: RolloutProgress, now: int) -> RolloutProgress:
     """Starts the rollout of a validated target."""
     assert progress.target is not None
     assert progress.serving is not None
     text = f"loading version {progress.target.version} next to version {progress.serving.version}"
-    return enter(replace(progress, stage=0), STAGING, now, text)
+    return enter_phase(replace(progress, stage=0), STAGING, now, text)
 
 
-def _beside(
+def _advance_stage(
     deployment: Deployment,
-    progress: Progress,
+    progress: RolloutProgress,
     target: Candidate,
     replicas: Replicas,
     now: int,
     timeout: int,
-) -> Progress:
+) -> RolloutProgress:
     """Advances a shadow or canary stage, where the target runs next to the current version."""
     spec = deployment.rollout
     stage = stage_at(spec, progress.stage)
     if spec is None or stage is None:
         if progress.paused:
             why = "its rollout was removed while it was paused"
-            return taken_back(deployment.name, progress, Verdict(why), now)
-        return promoted(progress, now)
-    problem, refused = _loading(served_as(deployment.model, stage.arm), target, replicas)
+            return roll_back(deployment.name, progress, ValidationVerdict(why), now)
+        return promote_target(progress, now)
+    problem, refused = _load_status(serving_name(deployment.model, stage.arm), target, replicas)
     if progress.phase == STAGING:
         if problem:
-            return _loaded_later(deployment.name, progress, problem, refused, now, timeout)
-        return _in_stage(progress, target, stage, now)
+            return _wait_for_load(deployment.name, progress, problem, refused, now, timeout)
+        return _enter_stage(progress, target, stage, now)
     if refused:
-        return taken_back(deployment.name, progress, refused, now)
+        return roll_back(deployment.name, progress, refused, now)
     if replicas is None:
         return progress
-    evidence, since = _observed(deployment, replicas, stage)
+    evidence, since = _collect_evidence(deployment, replicas, stage)
     decision = decide(spec, stage, evidence, max(progress.began, since), now)
-    after = _decided(deployment.name, progress, target, decision, spec, stage, now)
+    after = _apply_decision(deployment.name, progress, target, decision, spec, stage, now)
     counts = {arm: tally.counts() for arm, tally in evidence.items()}
     if after == progress and not _has_grown(progress.counts, counts):
         return progress
     return replace(after, counts=counts)
 
 
-def _decided(
+def _apply_decision(
     name: str,
-    progress: Progress,
+    progress: RolloutProgress,
     target: Candidate,
     decision: Decision,
     spec: RolloutSpec,
     stage: Stage,
     now: int,
-) -> Progress:
+) -> RolloutProgress:
     if isinstance(decision, Stop):
-        return taken_back(name, progress, Verdict(decision.why, decision.hint), now)
+        return roll_back(name, progress, ValidationVerdict(decision.why, decision.hint), now)
     if progress.paused:
         return progress
     if isinstance(decision, Next):
         following = stage_at(spec, stage.number + 1)
         if following is None or following == stage:
-            return promoted(progress, now)
-        return _in_stage(progress, target, following, now)
+            return promote_target(progress, now)
+        return _enter_stage(progress, target, following, now)
     phase = INCONCLUSIVE if decision.unsure else stage.phase
     hint = hints.inconclusive(name) if decision.unsure else ""
-    return enter(progress, phase, now, f"{stage.text(target.version)}: {decision.why}", hint)
+    return enter_phase(progress, phase, now, f"{stage.text(target.version)}: {decision.why}", hint)
 
 
-def _in_stage(progress: Progress, target: Candidate, stage: Stage, now: int) -> Progress:
+def _enter_stage(
+    progress: RolloutProgress, target: Candidate, stage: Stage, now: int
+) -> RolloutProgress:
     state = replace(progress, stage=stage.number, began=now, retries=0)
-    return enter(state, stage.phase, now, stage.text(target.version))
+    return enter_phase(state, stage.phase, now, stage.text(target.version))
 
 
-def _observed(
+def _collect_evidence(
     deployment: Deployment, replicas: Sequence[Replica], stage: Stage
 ) -> tuple[Mapping[str, Tally], int]:
     """Returns the replicas' tallies for this stage, and when counting started (UTC µs)."""
     slots = [slot for replica in replicas if (slot := replica.get(deployment.model))]
     reports = [s.evidence for s in slots if s.evidence.get("stage") == str(stage.number)]
     since = min((report["since"] for report in reports), default=0)
-    return merged(report["arms"] for report in reports), since
+    return merge_tallies(report["arms"] for report in reports), since
 
 
 def _has_grown(before: Counts, after: Counts) -> bool:
@@ -280,32 +294,37 @@ def _has_grown(before: Counts, after: Counts) -> bool:
     )
 
 
-def promoted(progress: Progress, now: int) -> Progress:
+def promote_target(progress: RolloutProgress, now: int) -> RolloutProgress:
     """Routes all traffic to the target."""
     assert progress.target is not None
     text = f"version {progress.target.version} takes over all requests"
-    return enter(replace(progress, stage=-1), PROMOTING, now, text)
+    return enter_phase(replace(progress, stage=-1), PROMOTING, now, text)
 
 
-def _staged(
+def _advance_staging(
     deployment: Deployment,
-    progress: Progress,
+    progress: RolloutProgress,
     target: Candidate,
     replicas: Replicas,
     now: int,
     timeout: int,
-) -> Progress:
-    problem, refused = _loading(deployment.model, target, replicas)
+) -> RolloutProgress:
+    problem, refused = _load_status(deployment.model, target, replicas)
     if problem:
-        return _loaded_later(deployment.name, progress, problem, refused, now, timeout)
+        return _wait_for_load(deployment.name, progress, problem, refused, now, timeout)
     previous = progress.previous if progress.serving == target else progress.serving
     steady = replace(progress, serving=target, previous=previous, retries=0)
-    return enter(steady, STEADY, now, f"version {target.version} is served")
+    return enter_phase(steady, STEADY, now, f"version {target.version} is served")
 
 
-def _loaded_later(
-    name: str, progress: Progress, problem: str, refused: Verdict | None, now: int, timeout: int
-) -> Progress:
+def _wait_for_load(
+    name: str,
+    progress: RolloutProgress,
+    problem: str,
+    refused: ValidationVerdict | None,
+    now: int,
+    timeout: int,
+) -> RolloutProgress:
     """Waits for the replicas to load the target, and rolls back on failure or timeout.
 
     The timeout restarts after an outage, in which no replica could load anything.
@@ -316,20 +335,20 @@ def _loaded_later(
         return replace(progress, operator_message=problem, since=now)
     if not refused and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
-    late = Verdict(f"not loaded in time: {problem}", again=True, transient=True)
-    return taken_back(name, progress, refused or late, now)
+    late = ValidationVerdict(f"not loaded in time: {problem}", again=True, transient=True)
+    return roll_back(name, progress, refused or late, now)
 
 
 OUTAGES = ("Serve does not answer", "no replica is up")
 
 
-def outage_of(model: str, progress: Progress, replicas: Replicas) -> str:
+def outage_of(model: str, progress: RolloutProgress, replicas: Replicas) -> str:
     """Returns why no replica is serving a model, or "" if one is or the model has no version."""
     pushed = progress.pushed
     if pushed is None:
         return ""
     slots = [slot for replica in replicas or () if (slot := replica.get(model))]
-    problem, refused = _loading(model, pushed, replicas)
+    problem, refused = _load_status(model, pushed, replicas)
     for slot in slots:
         # Until a replica has loaded a new version, it serves the previous one.
         has_version = slot.ready or slot.version not in (None, pushed.version)
@@ -341,7 +360,9 @@ def outage_of(model: str, progress: Progress, replicas: Replicas) -> str:
     return problem if problem in OUTAGES else f"no replica has loaded version {pushed.version}"
 
 
-def taken_back(name: str, progress: Progress, verdict: Verdict, now: int) -> Progress:
+def roll_back(
+    name: str, progress: RolloutProgress, verdict: ValidationVerdict, now: int
+) -> RolloutProgress:
     """Rolls a deployment back to the version that served before the target."""
     target = progress.target
     assert target is not None
@@ -349,40 +370,46 @@ def taken_back(name: str, progress: Progress, verdict: Verdict, now: int) -> Pro
     retry = " and will be retried" if verdict.again else ""
     message = f"version {target.version} was rolled back{retry}: {verdict.refused}"
     phase = DEGRADED if progress.serving in (None, target) else ROLLING_BACK
-    return enter(state, phase, now, message, _refusal_hint(name, state))
+    return enter_phase(state, phase, now, message, _refusal_hint(name, state))
 
 
-def _kept(
-    deployment: Deployment, progress: Progress, target: Candidate, replicas: Replicas, now: int
-) -> Progress:
+def _verify_serving(
+    deployment: Deployment,
+    progress: RolloutProgress,
+    target: Candidate,
+    replicas: Replicas,
+    now: int,
+) -> RolloutProgress:
     """Steady, Degraded and RolledBack: checks that the replicas still serve the right version."""
     verdict = progress.verdict
     if verdict is not None and verdict.refused and target == progress.serving:
         # The replicas keep retrying a version that has served, so no refusal of it is final.
         progress = replace(progress, verdict=None)
     elif verdict is not None and verdict.refused:
-        if verdict.again and now - progress.since >= _pause(progress):
-            return _retried(progress, now)
+        if verdict.again and now - progress.since >= _retry_delay(progress):
+            return _retry(progress, now)
         # Earlier releases stored hints without the name of the deployment.
         return replace(progress, hint=_refusal_hint(deployment.name, progress))
     if target != progress.serving:
-        return enter(progress, VALIDATING, now, f"checking version {target.version}")
-    problem, refused = _loading(deployment.model, target, replicas)
+        return enter_phase(progress, VALIDATING, now, f"checking version {target.version}")
+    problem, refused = _load_status(deployment.model, target, replicas)
     if problem:
         why = f"{problem}: {refused.refused}" if refused else problem
         message = f"predictions may be slow or refused: {why}"
-        return enter(progress, DEGRADED, now, message, operator_message=problem)
+        return enter_phase(progress, DEGRADED, now, message, operator_message=problem)
     reasons = (replica[deployment.model].reason for replica in replicas or ())
     reason = next(filter(None, reasons), "")
     summary = f"version {target.version} is served"
-    return enter(progress, STEADY, now, f"{summary}, but {reason}" if reason else summary)
+    return enter_phase(progress, STEADY, now, f"{summary}, but {reason}" if reason else summary)
 
 
-_RETRY, _LONGEST_PAUSE = 60_000_000, 900_000_000
-_LOOK = 5_000_000
+_RETRY, _MAX_BACKOFF = 60_000_000, 900_000_000
+_POLL_INTERVAL = 5_000_000
 
 
-def _loading(name: str, candidate: Candidate, replicas: Replicas) -> tuple[str, Verdict | None]:
+def _load_status(
+    name: str, candidate: Candidate, replicas: Replicas
+) -> tuple[str, ValidationVerdict | None]:
     """Returns why the candidate is not on every replica yet, and any load failure."""
     if replicas is None:
         return OUTAGES[0], None
@@ -396,55 +423,59 @@ def _loading(name: str, candidate: Candidate, replicas: Replicas) -> tuple[str, 
     if not failed:
         return problem, None
     worst = min(failed, key=lambda slot: slot.transient)
-    return problem, Verdict(worst.reason, again=worst.transient, transient=worst.transient)
+    return problem, ValidationVerdict(
+        worst.reason, again=worst.transient, transient=worst.transient
+    )
 
 
-def _still(serving: Candidate | None) -> str:
+def _serving_suffix(serving: Candidate | None) -> str:
     if serving is None:
         return "; nothing is served"
     return f"; version {serving.version} is still served"
 
 
-Order = Callable[[str, Progress, str, int], Progress]
+RolloutAction = Callable[[str, RolloutProgress, str, int], RolloutProgress]
 """Takes the deployment's name and progress, who gave the order and why, and the time (UTC µs)."""
 
 
-def pause(name: str, progress: Progress, why: str, now: int) -> Progress:
+def pause(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Freezes the traffic split. The new version is still rolled back if it exceeds a limit."""
     if progress.stage < 0 or progress.paused or progress.phase == STAGING:
-        raise _not_now(name, progress, "pause")
+        raise _wrong_phase_error(name, progress, "pause")
     return replace(progress, paused=True, message=f"paused {why}", hint=hints.paused(name))
 
 
-def resume(name: str, progress: Progress, why: str, now: int) -> Progress:
+def resume(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Restarts the paused stage, or the whole rollout if it was rolled back."""
     if progress.paused:
         return replace(progress, paused=False, began=now, message=f"resumed {why}", hint="")
     if progress.verdict is None or not progress.verdict.refused or progress.target is None:
-        raise _not_now(name, progress, "resume")
-    return enter(replace(progress, verdict=None, retries=0), VALIDATING, now, f"restarted {why}")
+        raise _wrong_phase_error(name, progress, "resume")
+    return enter_phase(
+        replace(progress, verdict=None, retries=0), VALIDATING, now, f"restarted {why}"
+    )
 
 
-def promote(name: str, progress: Progress, why: str, now: int) -> Progress:
+def promote(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Skips the remaining stages, or starts the first stage despite a spent error budget."""
     passed = progress.verdict is not None and not progress.verdict.refused
     if progress.phase == VALIDATING and passed and progress.serving is not None:
-        return replace(begun(progress, now), operator_message=f"started early {why}")
+        return replace(start_rollout(progress, now), operator_message=f"started early {why}")
     if progress.stage < 0:
-        raise _not_now(name, progress, "promote")
-    return replace(promoted(progress, now), operator_message=f"promoted early {why}")
+        raise _wrong_phase_error(name, progress, "promote")
+    return replace(promote_target(progress, now), operator_message=f"promoted early {why}")
 
 
-def abort(name: str, progress: Progress, why: str, now: int) -> Progress:
+def abort(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
     """Rolls the new version back."""
     is_retried = progress.verdict is not None and progress.verdict.again
     is_loading = progress.phase in (VALIDATING, STAGING, PROMOTING)
     if progress.stage < 0 and not is_loading and not is_retried:
-        raise _not_now(name, progress, "abort")
-    return taken_back(name, progress, Verdict(f"aborted {why}"), now)
+        raise _wrong_phase_error(name, progress, "abort")
+    return roll_back(name, progress, ValidationVerdict(f"aborted {why}"), now)
 
 
-ORDERS: Mapping[str, Order] = {
+ORDERS: Mapping[str, RolloutAction] = {
     "pause": pause,
     "resume": resume,
     "promote": promote,
@@ -452,8 +483,10 @@ ORDERS: Mapping[str, Order] = {
 }
 
 
-def _not_now(name: str, progress: Progress, order: str) -> Conflict:
+def _wrong_phase_error(name: str, progress: RolloutProgress, order: str) -> Conflict:
     hint = "A rollout starts when the deployment's version or alias changes."
     if progress.phase == ROLLED_BACK:
         hint = f"To retry it: tondo rollout resume {name}"
-    return Conflict(f"no rollout to {order}: the deployment's phase is {progress.shown}", hint)
+    return Conflict(
+        f"no rollout to {order}: the deployment's phase is {progress.display_phase}", hint
+    )

@@ -11,7 +11,7 @@ from tondo.app.data.service.served_log import FamilyFilter, logged_row
 from tondo.app.deployments.results import PredictionExplanation
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION, Answer
@@ -40,8 +40,8 @@ def explain(
     answer, runtime = package.manifest.answer, package.open_runtime()
     matrix = package.prepare_table(row)
     scores = runtime.predict(matrix)
-    _check(request, row, answer, scores)
-    index = _place(answer, scores.reshape(-1), part)
+    _check_reproducible(request, row, answer, scores)
+    index = _output_index(answer, scores.reshape(-1), part)
     attribution = contributions(package, runtime, matrix)
     source = answer.source(attribution.total[0], index)
     values = attribution.values[0, source]
@@ -50,7 +50,7 @@ def explain(
     return {
         "request": request,
         "model": version.name,
-        "at": written(row["at"].cast(pa.int64())[0].as_py()),
+        "at": format_time(row["at"].cast(pa.int64())[0].as_py()),
         "answer": answer.kind,
         "part": answer.names[index] if answer.names else "",
         "score": float(scores.reshape(-1)[index]),
@@ -69,9 +69,9 @@ def explain(
     }
 
 
-def _check(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:
+def _check_reproducible(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:
     """Raises DamagedData if the logged features do not reproduce the logged prediction."""
-    logged = answer.in_order(answer.scores(row.column(PREDICTION)))
+    logged = answer.sort_quantiles(answer.scores(row.column(PREDICTION)))
     if not np.allclose(logged, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
         raise DamagedData(
             f"cannot reproduce prediction {request!r} from its logged features: got "
@@ -80,7 +80,7 @@ def _check(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:
         )
 
 
-def _place(answer: Answer, scores: Any, part: str) -> int:
+def _output_index(answer: Answer, scores: Any, part: str) -> int:
     """Returns the index of the output to explain."""
     if not part:
         return int(scores.argmax()) if answer.kind == "classes" else 0

@@ -16,21 +16,21 @@ from tondo.app.deployments.results import RolloutOutcomes
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.service.live_quality import Period, known_outcomes, logs_of
-from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
-_WITHIN = 7 * DAY
+_OUTCOME_WINDOW = 7 * DAY
 """The maximum delay from prediction to outcome; the default of ``tondo monitor quality``."""
-_COMPARED = ("probability", "value")
+_COMPARABLE_KINDS = ("probability", "value")
 """The output kinds whose errors can be compared row by row."""
 
 
 @dataclass(frozen=True, slots=True)
-class Judged:
+class PredictionErrors:
     """The ids and squared errors of a version's predictions that have a known outcome."""
 
     ids: Any
@@ -48,24 +48,24 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     spec, progress = DeploymentSpec.model_validate(stored.resource.spec), progress_of(stored.status)
     if progress.beside is None or progress.pushed is None or not progress.began:
         raise Conflict(f"{name} has no active rollout stage", f"Run: tondo rollout status {name}")
-    errors, problem = dict[int, Judged](), ""
+    errors, problem = dict[int, PredictionErrors](), ""
     try:
-        errors = _judged(platform, spec.family, progress.began)
+        errors = _errors_by_version(platform, spec.family, progress.began)
     except (BadInput, NotFound) as error:
         problem = error.what
-    empty = Judged(np.empty(0, str), np.empty(0))
+    empty = PredictionErrors(np.empty(0, str), np.empty(0))
     new, current = (errors.get(each.version, empty) for each in (progress.beside, progress.pushed))
     allowed = (spec.rollout or RolloutSpec()).abort_if.outcomes
     result: RolloutOutcomes = {
         "began": progress.began,
         "new": len(new.ids),
         "current": len(current.ids),
-        "worse": _worse(new, current, allowed),
+        "worse": _describe_regression(new, current, allowed),
         "lacks": problem,
     }
     path = platform.home.checks / f"{name}.rollout"
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_whole(path, result)
+    write_json_atomically(path, result)
     return result
 
 
@@ -78,21 +78,21 @@ def latest_comparison(home: Home, name: str, began: int) -> RolloutOutcomes | No
     return result if result["began"] == began else None
 
 
-def _judged(platform: Platform, family: str, since: int) -> dict[int, Judged]:
+def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int, PredictionErrors]:
     """Returns each version's prediction errors from ``since`` (UTC µs) onward."""
-    model = own_model(platform, model_file(platform, family))
+    model = load_project_model(platform, model_file(platform, family))
     plan = resolve(platform.library(), model.service)
-    by_version: dict[int, list[Judged]] = {}
+    by_version: dict[int, list[PredictionErrors]] = {}
     for log in logs_of(platform.lake(), model, plan, Period(since)):
         ids, versions = request_ids(log).to_numpy(), log.column("version").to_numpy()
-        for answer, indices, rows in known_outcomes(platform, model, plan, log, _WITHIN):
-            if answer.kind in _COMPARED:
+        for answer, indices, rows in known_outcomes(platform, model, plan, log, _OUTCOME_WINDOW):
+            if answer.kind in _COMPARABLE_KINDS:
                 errors = (rows.score - rows.label) ** 2
                 by_version.setdefault(int(versions[indices[0]]), []).append(
-                    Judged(ids[indices], errors)
+                    PredictionErrors(ids[indices], errors)
                 )
     return {
-        version: Judged(
+        version: PredictionErrors(
             np.concatenate([part.ids for part in parts]),
             np.concatenate([part.errors for part in parts]),
         )
@@ -100,7 +100,7 @@ def _judged(platform: Platform, family: str, since: int) -> dict[int, Judged]:
     }
 
 
-def _worse(new: Judged, current: Judged, allowed: float) -> str:
+def _describe_regression(new: PredictionErrors, current: PredictionErrors, allowed: float) -> str:
     """Describes the new version's errors if they are significantly too large, or returns "".
 
     A shadow scores the same requests as the current version, which shows small differences.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.deployment_status import Progress, progress_of
+from tondo.app.catalog.deployment_status import RolloutProgress, progress_of
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
 from tondo.app.deployments.policy.rollout import stages
@@ -17,7 +17,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import duration
 
 UNDO = "undo"
@@ -76,15 +76,15 @@ def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     return result
 
 
-def _stages(spec: RolloutSpec, progress: Progress) -> list[RolloutStage]:
+def _stages(spec: RolloutSpec, progress: RolloutProgress) -> list[RolloutStage]:
     active = progress.stage if progress.began else None  # before, it is still being loaded
     return [
         {
             "arm": stage.arm,
             "percent": stage.percent,
             "for": duration(stage.length),
-            "since": written(progress.began) if number == active else None,
-            "until": written(progress.began + stage.length) if number == active else None,
+            "since": format_time(progress.began) if number == active else None,
+            "until": format_time(progress.began + stage.length) if number == active else None,
         }
         for number, stage in enumerate(stages(spec))
     ]

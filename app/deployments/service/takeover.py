@@ -17,29 +17,29 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.data.service.served_log import package_behind, spine_of
+from tondo.app.data.service.served_log import load_version_package, spine_of
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.served_rows import answers_in
+from tondo.app.monitoring.service.served_rows import read_predictions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
-from tondo.features.language.derivation import changing_with_time
+from tondo.features.language.derivation import time_dependent_features
 from tondo.features.online.reader import FeatureReader
 from tondo.features.system.clock import Clock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
-from tondo.serving.monitoring.input_counts import histogram_in
+from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
 from tondo.training.package.baseline import binned_values
 from tondo.training.package.columns import text_outputs
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import KeptLake
+    from tondo.features.offline.upkeep import MaintainedLake
     from tondo.features.online.store import OnlineStore
 
 
 _WINDOW = 7 * DAY
-_MOST = 2_000
-_NAMED = 3
+_MAX_ROWS = 2_000
+_MAX_NAMES = 3
 _POLICY = DriftPolicy(outside_floor=0.05)
 """Blocking a rollout needs more evidence than an alert, because counters outgrow any range."""
 _COLUMNS = ["at", "entities", "request", "version"]
@@ -55,46 +55,46 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
     if requests is None:
         return ""
     online = platform.online()
-    drifted = _drifted(online, platform.clock, package, requests)
+    drifted = _find_drift(online, platform.clock, package, requests)
     if drifted:
         with platform.gallery() as gallery:
             version = family, requests.column("version")[0].as_py()
-            current = package_behind(platform.artifacts(), gallery, version)
-        baseline = () if current is None else _drifted(online, platform.clock, current, requests)
+            current = load_version_package(platform.artifacts(), gallery, version)
+        baseline = () if current is None else _find_drift(online, platform.clock, current, requests)
         names = {column.feature for column in baseline}
         drifted = [column for column in drifted if column.feature not in names]
         if current is not None and not any(b.limits for b in current.baseline().features.values()):
             # A package of an earlier release cannot show that its range is exceeded as well.
             drifted = [column for column in drifted if column.has_shifted or column.has_texts]
-    text = ", ".join(_described(column) for column in drifted[:_NAMED])
-    return f"{text} and {len(drifted) - _NAMED} others" if len(drifted) > _NAMED else text
+    text = ", ".join(_describe_drift(column) for column in drifted[:_MAX_NAMES])
+    return f"{text} and {len(drifted) - _MAX_NAMES} others" if len(drifted) > _MAX_NAMES else text
 
 
-def _recent_requests(lake: KeptLake, clock: Clock, family: str) -> pa.Table | None:
+def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Table | None:
     """Returns a sample of the last week's requests, newest first."""
     now = clock.now()
-    tables = answers_in(lake, family, _COLUMNS, (now - _WINDOW, now + 1))
+    tables = read_predictions(lake, family, _COLUMNS, (now - _WINDOW, now + 1))
     if not any(table.num_rows for table in tables):
         return None
     rows = pa.concat_tables(tables).sort_by([("at", "descending")])
-    return rows.take(np.linspace(0, rows.num_rows - 1, min(rows.num_rows, _MOST)).astype(int))
+    return rows.take(np.linspace(0, rows.num_rows - 1, min(rows.num_rows, _MAX_ROWS)).astype(int))
 
 
-def _drifted(
+def _find_drift(
     online: OnlineStore, clock: Clock, package: Package, requests: pa.Table
 ) -> list[FeatureDrift]:
     """The inputs of a package that differ from its training rows by more than chance."""
     plan, spine = package.plan, spine_of(requests, package.plan)
-    rows = _served_now(online, clock, plan, spine)
+    rows = _read_online(online, clock, plan, spine)
     if rows is None:
         return []
-    texts, time_dependent = text_outputs(package.manifest.columns), _moving(plan)
-    sample_sizes, reference, live = _independent(plan, spine), dict[str, Histogram](), {}
+    texts, time_dependent = text_outputs(package.manifest.columns), _time_dependent_outputs(plan)
+    sample_sizes, reference, live = _effective_sizes(plan, spine), dict[str, Histogram](), {}
     for name, bins in package.baseline().features.items():
         column = name.partition("[")[0]
         if column in time_dependent:
             continue
-        reference[name] = histogram_in(bins)
+        reference[name] = reference_histogram(bins)
         values = reference[name].count(binned_values(rows, name, texts.get(name), bins.has_texts))
         scale = sample_sizes[column] / rows.num_rows
         counts = tuple(round(count * scale) for count in values.counts)
@@ -104,7 +104,7 @@ def _drifted(
     return list(check(reference, live, _POLICY).drifted)
 
 
-def _independent(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
+def _effective_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
     """Returns the effective sample size of the requests for each output."""
     keys = {view.role: [*view.key_columns] for view in plan.views}
     all_keys = [*plan.key_columns, *plan.request_columns]
@@ -116,7 +116,7 @@ def _independent(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
     return sizes
 
 
-def _served_now(
+def _read_online(
     online: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
 ) -> pa.Table | None:
     """The outputs of a service for the requests; None if some cannot be read."""
@@ -134,15 +134,17 @@ def _served_now(
     )
 
 
-def _moving(plan: ServicePlan) -> set[str]:
+def _time_dependent_outputs(plan: ServicePlan) -> set[str]:
     """The outputs that depend on the time of the request."""
     parts = [(view.role, view.derived) for view in plan.views]
     parts += [(request.view.name, request.derived) for request in plan.requests]
-    refs = {f"{role}:{name}" for role, derived in parts for name in changing_with_time(derived)}
+    refs = {
+        f"{role}:{name}" for role, derived in parts for name in time_dependent_features(derived)
+    }
     return {output.column for output in plan.outputs if output.ref in refs}
 
 
-def _described(drift: FeatureDrift) -> str:
+def _describe_drift(drift: FeatureDrift) -> str:
     if drift.novelty and (drift.has_texts or not drift.has_shifted):
         return f"{drift.feature} ({drift.novelty})"
     if drift.missing_moved > drift.missing_threshold:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
 from tondo.app.errors import (
     Conflict,
     DamagedData,
@@ -35,19 +35,19 @@ class PackageValidator:
     unfamiliar: Callable[[Package], str] = lambda package: ""
     _last_package: Package | None = None
 
-    def __call__(self, family: str, candidate: Candidate) -> Verdict:
+    def __call__(self, family: str, candidate: Candidate) -> ValidationVerdict:
         """Validates a candidate. Only temporary errors, such as a timeout, allow a retry."""
         try:
             return self._check(family, candidate)
         except Unavailable as error:
-            return Verdict(error.what, error.hint, again=True, transient=True)
+            return ValidationVerdict(error.what, error.hint, again=True, transient=True)
         except (DamagedData, DefinitionError, NotFound) as error:
-            return Verdict(error.what, error.hint)
+            return ValidationVerdict(error.what, error.hint)
         except TondoError as error:
-            return Verdict(error.what, error.hint, again=True)
+            return ValidationVerdict(error.what, error.hint, again=True)
 
-    def _check(self, family: str, candidate: Candidate) -> Verdict:
-        package = self._whole(candidate.digest)
+    def _check(self, family: str, candidate: Candidate) -> ValidationVerdict:
+        package = self._load_package(candidate.digest)
         if package.manifest.family != family:
             raise DefinitionError(
                 f"the package was built for {package.manifest.family}, not for {family}",
@@ -60,14 +60,14 @@ class PackageValidator:
             if missing := [view.name for view in views if not self.is_online(view)]:
                 hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing)
             else:
-                unfamiliar = self._unfamiliar(package)
+                unfamiliar = self._compare_inputs(package)
         except Unavailable as error:  # an outage must not let the version pass unchecked
             _log.info("the features of %s were not checked: %s", family, error.what)
             hint = "Reading its features failed and will be retried. Run: tondo status"
         answers = "" if answer.is_single else answer.kind
-        return Verdict(hint=hint, answers=answers, unfamiliar=unfamiliar)
+        return ValidationVerdict(hint=hint, answers=answers, unfamiliar=unfamiliar)
 
-    def _unfamiliar(self, package: Package) -> str:
+    def _compare_inputs(self, package: Package) -> str:
         try:
             return self.unfamiliar(package)
         except Unavailable:
@@ -76,7 +76,7 @@ class PackageValidator:
             _log.info("the inputs of %s were not compared: %s", package.manifest.family, error.what)
             return ""
 
-    def _whole(self, digest: str) -> Package:
+    def _load_package(self, digest: str) -> Package:
         """Validates and loads a package, caching it while the version waits for features."""
         if self._last_package is None or self._last_package.digest != digest:
             path = self.artifacts.path(digest)

@@ -7,8 +7,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here, platform
-from tondo.app.terminal.output import Columns, Output, OutputOption, brief, note, say, show_list
+from tondo.app.client.session import current_client, platform
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    format_short_time,
+    note,
+    say,
+    show_list,
+)
 
 if TYPE_CHECKING:
     from tondo.app.diagnostics.results.status import LogEntry
@@ -30,16 +38,16 @@ def logs(
     """
     from tondo.app.client.local import Store
 
-    installation = here()
+    installation = current_client()
     rows = installation.logs(request, since)
     if isinstance(installation, Store) and platform().cluster() is None:
         note("The platform is down, so the logs of its processes were not read.")
     columns: Columns[LogEntry] = {
-        "TIME": lambda row: brief(row["at"]),
+        "TIME": lambda row: format_short_time(row["at"]),
         "LEVEL": lambda row: row["level"],
         "SOURCE": lambda row: row["source"],
         "NODE": lambda row: row["node"] or "-",
-        "TEXT": _text,
+        "TEXT": _format_message,
     }
     empty_message = (
         f"nothing was logged about the request {request}" if request else "nothing was logged"
@@ -48,10 +56,10 @@ def logs(
     if request and output is Output.table:
         for row in rows:
             if "error" in row["about"]:
-                say(f"\n{_details(row['about'])}")
+                say(f"\n{_format_error(row['about'])}")
 
 
-def _details(fields: Mapping[str, Any]) -> str:
+def _format_error(fields: Mapping[str, Any]) -> str:
     """Formats an error's fields, followed by its traceback."""
     context = {name: value for name, value in fields.items() if name != "error"}
     lines = (
@@ -60,7 +68,7 @@ def _details(fields: Mapping[str, Any]) -> str:
     return "\n".join([*lines, str(fields["error"]).strip()])
 
 
-def _text(row: LogEntry) -> str:
+def _format_message(row: LogEntry) -> str:
     """The message, with the last line of an error."""
     error = str(row["about"].get("error", "")).strip().splitlines()
     return ": ".join([row["text"], *error[-1:]])

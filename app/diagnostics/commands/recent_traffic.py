@@ -37,7 +37,7 @@ class RecentTraffic:
         return None
 
 
-def between(before: ModelTraffic | None, now: ModelTraffic | None) -> RecentTraffic:
+def traffic_between(before: ModelTraffic | None, now: ModelTraffic | None) -> RecentTraffic:
     """Returns the traffic between two samples, clamped at zero in case a replica exited."""
     empty: ModelTraffic = {"failed": 0, "degraded": 0, "latencies": {}}
     old, new = before or empty, now or empty

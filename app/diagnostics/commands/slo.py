@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Output, OutputOption, note, show_list
 
 if TYPE_CHECKING:
@@ -20,22 +20,22 @@ def slo(
     output: OutputOption = Output.table,
 ) -> None:
     """Show each deployment's SLO, measured availability and remaining error budget."""
-    rows = here().slo(project)
+    rows = current_client().slo(project)
     columns: dict[str, Callable[[DeploymentSlo], object]] = {
         "DEPLOYMENT": lambda row: row["deployment"],
         "TIER": lambda row: row["tier"],
-        "PROMISED": lambda row: _share(row["promised"]["availability"]),
+        "PROMISED": lambda row: _format_percent(row["promised"]["availability"]),
         "30 DAYS": lambda row: _availability(row["month"]),
         "LAST HOUR": lambda row: _availability(row["hour"]),
-        "BUDGET LEFT": _left,
+        "BUDGET LEFT": _format_budget,
         "BURN RATE": lambda row: row["burnRate"],
-        "LATE": lambda row: _share(row["month"]["lateShare"]),
+        "LATE": lambda row: _format_percent(row["month"]["lateShare"]),
         "STALE": lambda row: [each["source"] for each in row["freshness"] if each["stale"]] or None,
     }
     if any(row.get("state", "ok") != "ok" for row in rows):
         columns["STATE"] = lambda row: row["state"]
     if _has_downtime(rows):
-        columns["DOWNTIME"] = lambda row: _seconds(row["month"]["downSeconds"])
+        columns["DOWNTIME"] = lambda row: _format_seconds(row["month"]["downSeconds"])
         columns["ESTIMATED FAILURES"] = lambda row: row["month"]["estimated"]
     show_list(rows, columns, output, none="no deployments yet")
     if output is Output.table:
@@ -51,7 +51,7 @@ def _notes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
             "estimated from each model's request rate before the downtime."
         )
     if unobserved := max((row["month"].get("unobservedSeconds", 0) for row in rows), default=0):
-        yield f"No requests have been counted for {_seconds(unobserved)}. Run: tondo status"
+        yield f"No requests have been counted for {_format_seconds(unobserved)}. Run: tondo status"
 
 
 def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
@@ -60,14 +60,14 @@ def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
 
 
 def _availability(period: SloPeriod) -> str | None:
-    return "unknown" if period.get("unobservedSeconds") else _share(period["availability"])
+    return "unknown" if period.get("unobservedSeconds") else _format_percent(period["availability"])
 
 
-def _seconds(seconds: float) -> str | None:
+def _format_seconds(seconds: float) -> str | None:
     return f"{seconds:,.{2 if seconds < 10 else 0}f} s" if seconds else None
 
 
-def _left(row: DeploymentSlo) -> str:
+def _format_budget(row: DeploymentSlo) -> str:
     """Formats the remaining error budget, or says why it is not available."""
     left = row["budgetLeft"]
     if left is None and row["month"].get("downSeconds"):
@@ -77,7 +77,7 @@ def _left(row: DeploymentSlo) -> str:
     return f"{left:.0%}" if left else "spent"
 
 
-def _share(fraction: float | None) -> str | None:
+def _format_percent(fraction: float | None) -> str | None:
     from tondo.app.slo.policy.service_levels import percent
 
     return None if fraction is None else percent(fraction)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Columns, Output, OutputOption, show_list
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 def status(output: OutputOption = Output.table) -> None:
     """Show the desired and actual state of each process and deployment."""
-    rows = here().status()
+    rows = current_client().status()
     columns: Columns[ProcessStatus] = {
         "PROCESS": lambda row: row["process"],
         "DESIRED": lambda row: row["desired"],
@@ -29,7 +29,7 @@ def status(output: OutputOption = Output.table) -> None:
 
 def doctor(output: OutputOption = Output.table) -> None:
     """Check the installation and suggest fixes."""
-    rows = here().doctor()
+    rows = current_client().doctor()
     columns: Columns[DoctorFinding] = {
         "CHECK": lambda row: row["check"],
         "STATE": lambda row: row["state"],

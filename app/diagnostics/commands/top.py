@@ -9,10 +9,10 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, all_visible, show_one
+from tondo.app.client.session import current_client
+from tondo.app.terminal.output import Output, OutputOption, escape_nested, show_one
 
-_PAUSE_S = 2.0
+_REFRESH_INTERVAL_S = 2.0
 
 
 def top(
@@ -25,22 +25,22 @@ def top(
     """
     from rich.console import Console
 
-    from tondo.app.diagnostics.commands.top_page import drawn, plain
+    from tondo.app.diagnostics.commands.top_page import render_overview, render_plain
 
-    before = all_visible(here().home())
-    time.sleep(_PAUSE_S)  # rates and latencies are computed from two samples
-    now = all_visible(here().home())
+    before = escape_nested(current_client().home())
+    time.sleep(_REFRESH_INTERVAL_S)  # rates and latencies are computed from two samples
+    now = escape_nested(current_client().home())
     if once or output is not Output.table or not sys.stdout.isatty():
-        show_one(now, output, lambda: plain(before, now))
+        show_one(now, output, lambda: render_plain(before, now))
         return
     from rich.live import Live
 
     console = Console(highlight=False)
     with (
         suppress(KeyboardInterrupt),
-        Live(drawn(before, now), console=console, screen=True) as live,
+        Live(render_overview(before, now), console=console, screen=True) as live,
     ):
         while True:
-            time.sleep(_PAUSE_S)
-            before, now = now, all_visible(here().home())
-            live.update(drawn(before, now), refresh=True)
+            time.sleep(_REFRESH_INTERVAL_S)
+            before, now = now, escape_nested(current_client().home())
+            live.update(render_overview(before, now), refresh=True)

@@ -12,42 +12,42 @@ from rich.table import Table
 from rich.text import Text
 
 from tondo.app.deployments.policy.serving_health import with_unhealthy
-from tondo.app.diagnostics.commands.recent_traffic import between
-from tondo.app.terminal.output import brief, counted
+from tondo.app.diagnostics.commands.recent_traffic import traffic_between
+from tondo.app.terminal.output import format_count, format_short_time
 
 if TYPE_CHECKING:
     from tondo.app.deployments.results import AttentionItem
     from tondo.app.diagnostics.results.overview import DeploymentOverview, PlatformOverview
     from tondo.app.streams.results import StreamedSource
 
-_WIDE = 1_000
+_PLAIN_WIDTH = 1_000
 """A console width large enough that piped output is never truncated."""
 
 
-def plain(before: PlatformOverview, now: PlatformOverview) -> str:
+def render_plain(before: PlatformOverview, now: PlatformOverview) -> str:
     """Renders the overview as plain text, for files and pipes."""
-    console = Console(width=_WIDE, color_system=None, force_terminal=False)
+    console = Console(width=_PLAIN_WIDTH, color_system=None, force_terminal=False)
     with console.capture() as captured:
-        console.print(drawn(before, now))
+        console.print(render_overview(before, now))
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 
-def drawn(before: PlatformOverview, now: PlatformOverview) -> RenderableType:
+def render_overview(before: PlatformOverview, now: PlatformOverview) -> RenderableType:
     """Renders the overview. Rates and latencies cover the interval between the samples."""
-    parts = [_needed(with_unhealthy(now["needed"], now["deployments"])), Text()]
+    parts = [_attention_section(with_unhealthy(now["needed"], now["deployments"])), Text()]
     if now["deployments"]:
         parts += [_tiers(now["deployments"]), Text(), _deployments(before, now)]
     else:
         parts.append(Text("Nothing is deployed yet. Run tondo deploy in a project."))
     if now["streams"]:
         parts += [Text(), _streams(now["streams"])]
-    return Group(Text(brief(now["at"]), style="dim"), *parts)
+    return Group(Text(format_short_time(now["at"]), style="dim"), *parts)
 
 
-def _needed(rows: Sequence[AttentionItem]) -> RenderableType:
+def _attention_section(rows: Sequence[AttentionItem]) -> RenderableType:
     if not rows:
         return Text("All is well", style="bold green")
-    text = Text(f"{counted(len(rows), 'thing')} to look at", style="bold red")
+    text = Text(f"{format_count(len(rows), 'thing')} to look at", style="bold red")
     groups: dict[tuple[str, str], list[AttentionItem]] = {}
     for row in rows:
         groups.setdefault((row["text"], row["hint"]), []).append(row)
@@ -56,7 +56,7 @@ def _needed(rows: Sequence[AttentionItem]) -> RenderableType:
         if others:
             names = ", ".join(f"{each['kind']}/{each['name']}" for each in others)
             text.append(f", {names}", style="bold not red")
-        since = f" since {brief(row['since'])}" if row["since"] else ""
+        since = f" since {format_short_time(row['since'])}" if row["since"] else ""
         text.append(f"{since}: {row['text']}", style="not bold not red")
         if row["hint"]:
             text.append(f"\n  {row['hint']}", style="not bold not red dim")
@@ -86,17 +86,21 @@ def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
     has_states = any(row.get("state", "ok") != "ok" for row in now["deployments"])
     if has_states:
         table.add_column("STATE", no_wrap=True)
-    seconds = (_moment(now) - _moment(before)).total_seconds()
+    seconds = (_sample_time(now) - _sample_time(before)).total_seconds()
     earlier = {row["deployment"]: row["traffic"] for row in before["deployments"]}
     recent = [
-        (between(earlier.get(row["deployment"]), row["traffic"]), row) for row in now["deployments"]
+        (traffic_between(earlier.get(row["deployment"]), row["traffic"]), row)
+        for row in now["deployments"]
     ]
     for traffic, row in sorted(recent, key=lambda each: -each[0].requests):
         budgets = [] if row["budgetLeft"] is None else [row["budgetLeft"]]
         cells = [
             f"{traffic.requests / seconds:,.1f}" if seconds > 0 else "-",
             *(_milliseconds(traffic.quantile(share)) for share in (0.5, 0.99)),
-            *(_share(traffic.share(count)) for count in (traffic.failed, traffic.degraded)),
+            *(
+                _format_percent(traffic.share(count))
+                for count in (traffic.failed, traffic.degraded)
+            ),
         ]
         state = [Text(row["state"], "" if row["state"] == "ok" else "red")] if has_states else []
         table.add_row(row["deployment"], *cells, _budget(budgets), *state)
@@ -126,7 +130,7 @@ def _table(first: str, *others: str) -> Table:
     return table
 
 
-def _moment(home: PlatformOverview) -> datetime:
+def _sample_time(home: PlatformOverview) -> datetime:
     return datetime.fromisoformat(home["at"])
 
 
@@ -134,5 +138,5 @@ def _milliseconds(micros: int | None) -> str:
     return "-" if micros is None else f"{micros / 1_000:.1f}"
 
 
-def _share(fraction: float | None) -> str:
+def _format_percent(fraction: float | None) -> str:
     return "-" if fraction is None else f"{fraction:.1%}"

@@ -11,11 +11,11 @@ from tondo.app.diagnostics.results.overview import DeploymentSlo, PlatformOvervi
 from tondo.app.diagnostics.service.service_levels import service_levels, traffic
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import refuse_without, visible
+from tondo.app.operations.permissions import filter_visible, require_role
 from tondo.app.streams.service.overview import partitions
-from tondo.app.times import written
+from tondo.app.times import format_time
 
-_WAITING = ("Degraded", "Inconclusive", "Paused", "RolledBack")
+_BLOCKED_PHASES = ("Degraded", "Inconclusive", "Paused", "RolledBack")
 """Deployment phases that require manual action."""
 
 
@@ -23,16 +23,16 @@ _WAITING = ("Degraded", "Inconclusive", "Paused", "RolledBack")
 def home(platform: Platform, who: Identity) -> PlatformOverview:
     """Returns the on-call overview: open issues, service levels, traffic and streams."""
     levels, counts = service_levels(platform, has_freshness=False), traffic(platform)
-    deployments = visible(levels, who, lambda row: row["project"])
+    deployments = filter_visible(levels, who, lambda row: row["project"])
     return {
-        "at": written(platform.clock.now()),
-        "needed": needed(platform, who),
+        "at": format_time(platform.clock.now()),
+        "needed": attention_items(platform, who),
         "deployments": [{**row, "traffic": counts.get(row["model"])} for row in deployments],
-        "streams": visible(partitions(platform), who, lambda row: row["project"]),
+        "streams": filter_visible(partitions(platform), who, lambda row: row["project"]),
     }
 
 
-def needed(platform: Platform, who: Identity) -> list[AttentionItem]:
+def attention_items(platform: Platform, who: Identity) -> list[AttentionItem]:
     """Lists open alerts, stalled checks and deployments that require manual action."""
     rows: dict[tuple[str, str], AttentionItem] = {}
     for alert in alerts(platform, who):
@@ -47,7 +47,7 @@ def needed(platform: Platform, who: Identity) -> list[AttentionItem]:
             }
     with_alerts = {resource for resource, _ in rows}
     with platform.catalog() as catalog:
-        waiting = catalog.in_phase("Deployment", *_WAITING)
+        waiting = catalog.in_phase("Deployment", *_BLOCKED_PHASES)
     for stored in waiting:
         resource = stored.resource
         if resource.address not in with_alerts and who.may(Role.VIEWER, resource.project):
@@ -67,5 +67,5 @@ def needed(platform: Platform, who: Identity) -> list[AttentionItem]:
 def slo(platform: Platform, who: Identity, project: str = "") -> list[DeploymentSlo]:
     """Returns each deployment's SLOs, measured service levels and remaining error budget."""
     if project:
-        refuse_without(who, Role.VIEWER, project)
-    return visible(service_levels(platform, project), who, lambda row: row["project"])
+        require_role(who, Role.VIEWER, project)
+    return filter_visible(service_levels(platform, project), who, lambda row: row["project"])

@@ -27,11 +27,11 @@ def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
     if who.may(Role.OPERATOR, EVERYWHERE):
         return [finding.data() for finding in examine(platform)]
     from tondo.app.diagnostics.operations.overview import (
-        needed,  # a slow import that `status` does not need
+        attention_items,  # a slow import that `status` does not need
     )
 
     rows = visible_rows(platform, who, processes(platform))
-    return [finding.data() for finding in findings(rows, needed(platform, who))]
+    return [finding.data() for finding in findings(rows, attention_items(platform, who))]
 
 
 @operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)

@@ -37,7 +37,7 @@ def export(platform: Platform, folder: Path) -> list[Path]:
     folder.mkdir(parents=True, exist_ok=True)
     prometheus, rules = folder / "prometheus.yaml", folder / _RULES
     dashboard = folder / "tondo-dashboard.json"
-    prometheus.write_text(yaml.safe_dump(_scraping(platform), sort_keys=False))
+    prometheus.write_text(yaml.safe_dump(_prometheus_config(platform), sort_keys=False))
     shutil.copyfile(_FILES / "rules.yaml", rules)
     dashboard.write_bytes(orjson.dumps(_dashboard(known_metrics()), option=orjson.OPT_INDENT_2))
     return [prometheus, rules, dashboard, *_export_grafana(platform, folder.resolve())]
@@ -51,7 +51,7 @@ def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
     return groups
 
 
-def _scraping(platform: Platform) -> dict[str, Any]:
+def _prometheus_config(platform: Platform) -> dict[str, Any]:
     """Returns the Prometheus configuration, which finds nodes through Ray's discovery file."""
     settings = platform.settings
     nodes = platform.ray_folder / "prom_metrics_service_discovery.json"
@@ -129,7 +129,7 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
     """
     provisioning = folder / "provisioning"
     ray_dashboards = platform.ray_folder / "session_latest" / "metrics" / "grafana" / "dashboards"
-    dashboards = [_dashboards_in("Tondo", folder), _dashboards_in("Ray", ray_dashboards)]
+    dashboards = [_dashboard_provider("Tondo", folder), _dashboard_provider("Ray", ray_dashboards)]
     prometheus = {
         "name": "Prometheus",  # which Ray's dashboards look for
         "type": "prometheus",
@@ -139,8 +139,10 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
     }
     files = {
         folder / "grafana.ini": _grafana_settings(platform.settings, provisioning),
-        provisioning / "datasources" / "tondo.yaml": _provisioned("datasources", [prometheus]),
-        provisioning / "dashboards" / "tondo.yaml": _provisioned("providers", dashboards),
+        provisioning / "datasources" / "tondo.yaml": _provisioning_yaml(
+            "datasources", [prometheus]
+        ),
+        provisioning / "dashboards" / "tondo.yaml": _provisioning_yaml("providers", dashboards),
     }
     for path, text in files.items():
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -171,9 +173,9 @@ provisioning = {provisioning}
 """
 
 
-def _dashboards_in(name: str, folder: Path) -> dict[str, Any]:
+def _dashboard_provider(name: str, folder: Path) -> dict[str, Any]:
     return {"name": name, "folder": name, "type": "file", "options": {"path": str(folder)}}
 
 
-def _provisioned(name: str, parts: list[dict[str, Any]]) -> str:
+def _provisioning_yaml(name: str, parts: list[dict[str, Any]]) -> str:
     return yaml.safe_dump({"apiVersion": 1, name: parts}, sort_keys=False)

@@ -15,15 +15,15 @@ from pathlib import Path
 from shlex import quote
 from urllib.parse import urlsplit
 
-from tondo.app.access.identity_provider import keys_of
-from tondo.app.alerts.service.book import AlertBook
-from tondo.app.alerts.service.unchecked import unchecked
-from tondo.app.cluster.service.ports import free_port, holder, is_free, needed_ports
+from tondo.app.access.identity_provider import fetch_signing_keys
+from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.unchecked import coverage_gaps
+from tondo.app.cluster.service.ports import describe_port_owner, free_port, is_free, required_ports
 from tondo.app.diagnostics.results.status import DoctorFinding
 from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.home import LEAST_FREE
+from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_clients
 from tondo.app.installation.settings import deprecations
 from tondo.features.durations import SECOND
@@ -52,10 +52,10 @@ class Finding:
 
 def examine(platform: Platform) -> list[Finding]:
     """Runs every check in order. An exception in a check is reported as a finding."""
-    return [finding for check in _CHECKS for finding in _examined(check, platform)]
+    return [finding for check in _CHECKS for finding in _run_check(check, platform)]
 
 
-def _examined(check: Callable[[Platform], Iterator[Finding]], platform: Platform) -> list[Finding]:
+def _run_check(check: Callable[[Platform], Iterator[Finding]], platform: Platform) -> list[Finding]:
     name = check.__name__.strip("_").replace("_", " ")
     try:
         return list(check(platform))
@@ -114,17 +114,17 @@ def _home(platform: Platform) -> Iterator[Finding]:
 
 def _disk(platform: Platform) -> Iterator[Finding]:
     hint = "Set TONDO_HOME to a folder on a larger disk, or run: tondo lake maintain"
-    yield _space("disk", platform.home.root, LEAST_FREE, hint)
+    yield _check_free_space("disk", platform.home.root, MIN_FREE_BYTES, hint)
 
 
 def _shared_memory(platform: Platform) -> Iterator[Finding]:
     path, needed = Path("/dev/shm"), platform.settings.ray.object_store_bytes
     if path.exists() and platform.cluster() is None:  # a running cluster has allocated it already
         hint = f"Run: sudo mount -o remount,size={2 * needed} {path}"
-        yield _space("shared memory", path, needed, hint)
+        yield _check_free_space("shared memory", path, needed, hint)
 
 
-def _space(name: str, path: Path, needed: int, hint: str) -> Finding:
+def _check_free_space(name: str, path: Path, needed: int, hint: str) -> Finding:
     free = shutil.disk_usage(path).free
     message = f"{free / 2**30:.1f} GiB free"
     if free >= needed:
@@ -142,12 +142,12 @@ def _ports(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is not None:
         yield Finding("ports", OK, "in use by this installation, which is running")
         return
-    for needed in needed_ports(platform.settings):
+    for needed in required_ports(platform.settings):
         name = f"port {needed.port}"
         if is_free(needed.port, needed.host):
             yield Finding(name, OK, f"free, for {needed.purpose}")
         else:
-            message = f"needed for {needed.purpose}, in use by {holder(needed.port)}"
+            message = f"needed for {needed.purpose}, in use by {describe_port_owner(needed.port)}"
             yield Finding(name, BROKEN, message, f"Run: export {needed.variable}={free_port()}")
 
 
@@ -165,7 +165,7 @@ def _bindings(platform: Platform) -> Iterator[Finding]:
 
 def _single_sign_on(platform: Platform) -> Iterator[Finding]:
     if issuer := platform.settings.sign_on.issuer:
-        keys_of(issuer)
+        fetch_signing_keys(issuer)
         yield Finding("single sign on", OK, f"{issuer} is reachable")
 
 
@@ -241,8 +241,8 @@ def _writers(platform: Platform) -> Iterator[Finding]:
 def _alerts(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is None:
         return
-    alerts = AlertBook(platform.home.alerts).read(platform.clock.now())[0]
-    problems = [f"{each.resource}: {each.text}" for each in unchecked(platform)]
+    alerts = AlertStore(platform.home.alerts).read(platform.clock.now())[0]
+    problems = [f"{each.resource}: {each.text}" for each in coverage_gaps(platform)]
     problems += [f"{each.resource}: {each.text}" for each in alerts if each.ended is None]
     if not problems:
         yield Finding("alerts", OK, "checked within the last minute; none is open")
@@ -258,14 +258,14 @@ def _keys(platform: Platform) -> Iterator[Finding]:
         return
     mode = stat.S_IMODE(path.stat().st_mode)
     if mode & 0o077:
-        yield Finding("operator key", BROKEN, f"mode {mode:o}", _make_private(path))
-    elif not platform.keys().knows(path.read_text().strip()):
+        yield Finding("operator key", BROKEN, f"mode {mode:o}", _chmod_hint(path))
+    elif not platform.keys().is_unrestricted(path.read_text().strip()):
         yield Finding("operator key", BROKEN, "is not in keys.json", "Run: tondo up")
     else:
         yield Finding("operator key", OK, "mode 600, valid")
 
 
-def _make_private(path: Path) -> str:
+def _chmod_hint(path: Path) -> str:
     return f"Run: chmod 600 {quote(str(path))}"
 
 
@@ -280,7 +280,7 @@ def _ray_token(platform: Platform) -> Iterator[Finding]:
         yield Finding("ray token", OK, "set, or created by the first tondo up")
         return
     bits = stat.S_IMODE(path.stat().st_mode)
-    state, hint = (NOTICE, _make_private(path)) if bits & 0o077 else (OK, "")
+    state, hint = (NOTICE, _chmod_hint(path)) if bits & 0o077 else (OK, "")
     yield Finding("ray token", state, f"{path}, mode {bits:o}", hint)
 
 

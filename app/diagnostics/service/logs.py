@@ -13,8 +13,8 @@ import orjson
 
 from tondo.app.diagnostics.results.status import LogEntry
 from tondo.app.installation.cluster import Cluster, connect
-from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.times import written
+from tondo.app.slo.service.ledger import SloLedger
+from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 
 if TYPE_CHECKING:
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from tondo.app.installation.home import Home
     from tondo.features.system.clock import Clock
 
-_ABOUT = ("time", "level", "logger", "message", "node")
+_STANDARD_FIELDS = ("time", "level", "logger", "message", "node")
 _FILES = "worker-*.err*"
 """Ray writes the standard error of each process to a file of its own."""
-_SECONDS = 30.0
+_TIMEOUT_S = 30.0
 
 
 class LogLine(TypedDict):
@@ -59,13 +59,13 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Lo
     access = LogAccess(platform, who, 0 if request else since)
     lines = [line for line in lines if _has_request_id(line, request) and access.allows_line(line)]
     warnings = [_missing_node_warning(node, platform.clock.now()) for node in unreachable]
-    rows = [(line["time"], _of_line(line)) for line in lines]
+    rows = [(line["time"], _to_entry(line)) for line in lines]
     if request:
         rows += _predictions(platform, request, access)
     # A request that came after the start has no earlier lines.
     if cluster is not None and not (request and any(at >= cluster.started_at for at, _ in rows)):
         warnings += earlier_run_warnings(platform.home, platform.clock, cluster.started_at, since)
-    rows += [(warning["time"], _of_line(warning)) for warning in warnings]
+    rows += [(warning["time"], _to_entry(warning)) for warning in warnings]
     return [row for _, row in sorted(rows, key=itemgetter(0))]
 
 
@@ -88,7 +88,7 @@ def earlier_run_warnings(
     Ray creates a new log folder at each start, so earlier lines are not read. ``since`` is in UTC
     µs and ``started_at`` in seconds.
     """
-    downtime = LevelLedger(home.levels).coverage(clock.now()).downtime
+    downtime = SloLedger(home.levels).coverage(clock.now()).downtime
     if not any(since < period.start < started_at * SECOND for period in downtime):
         return []
     message = "the platform was started at this time, and earlier log lines are not included"
@@ -105,10 +105,10 @@ def _warning(time: float, message: str, node: str = "") -> NodeLogLine:
     }
 
 
-def _of_line(line: NodeLogLine) -> LogEntry:
-    fields = {name: value for name, value in line.items() if name not in _ABOUT}
+def _to_entry(line: NodeLogLine) -> LogEntry:
+    fields = {name: value for name, value in line.items() if name not in _STANDARD_FIELDS}
     return {
-        "at": written(int(line["time"] * SECOND)),
+        "at": format_time(int(line["time"] * SECOND)),
         "source": line["logger"],
         "node": line["node"],
         "level": line["level"],
@@ -136,7 +136,7 @@ def _predictions(
             fields = {name: row[name] for name in ("request_id", "row", "degradation")}
             fields |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
             data: LogEntry = {
-                "at": written(at),
+                "at": format_time(at),
                 "source": "prediction log",
                 "node": "",
                 "level": "INFO",
@@ -146,14 +146,16 @@ def _predictions(
             yield at / SECOND, data
 
 
-def lines_in(folder: Path, text: str, since: float) -> Iterator[LogLine]:
+def read_log_lines(folder: Path, text: str, since: float) -> Iterator[LogLine]:
     """Yields the JSON log lines in a folder that contain ``text``, from ``since`` (s) onward."""
     encoded = orjson.dumps(text)[1:-1]
     for path in folder.glob(_FILES):
         if path.stat().st_mtime < since:
             continue
         with path.open("rb") as file:
-            lines = (_read(line) for line in file if line.startswith(b"{") and encoded in line)
+            lines = (
+                _parse_line(line) for line in file if line.startswith(b"{") and encoded in line
+            )
             yield from (line for line in lines if line and line["time"] >= since)
 
 
@@ -162,11 +164,11 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine]
     ray = connect(cluster)
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    read = ray.remote(num_cpus=0, max_retries=0, name="logs")(_here)
+    read = ray.remote(num_cpus=0, max_retries=0, name="logs")(_read_local_lines)
     nodes = [node for node in ray.nodes() if node["Alive"]]
     strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
     calls = [read.options(scheduling_strategy=each).remote(text, since) for each in strategies]
-    ready, _ = ray.wait(calls, num_returns=len(calls), timeout=_SECONDS)
+    ready, _ = ray.wait(calls, num_returns=len(calls), timeout=_TIMEOUT_S)
     lines, unreachable = list[NodeLogLine](), list[str]()
     for node, call in zip(nodes, calls, strict=True):
         if call in ready:
@@ -177,16 +179,16 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine]
     return lines, unreachable
 
 
-def _here(text: str, since: float) -> list[NodeLogLine]:
+def _read_local_lines(text: str, since: float) -> list[NodeLogLine]:
     """Returns the matching log lines on the current node."""
     import ray
 
     context = ray.get_runtime_context()
     folder = Path(context.get_temp_dir()) / context.get_session_name() / "logs"
-    return [{**line, "node": machine.node()} for line in lines_in(folder, text, since)]
+    return [{**line, "node": machine.node()} for line in read_log_lines(folder, text, since)]
 
 
-def _read(line: bytes) -> LogLine | None:
+def _parse_line(line: bytes) -> LogLine | None:
     """Parses a JSON log line; returns None if the platform did not write it."""
     try:
         data = orjson.loads(line)

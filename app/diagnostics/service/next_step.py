@@ -10,7 +10,7 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.data.service.online import not_online
+from tondo.app.data.service.online import unmaterialized_views
 from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library, resolve
@@ -77,4 +77,4 @@ def _commands(
 
 def views_to_materialize(online: OnlineStore, library: Library, service: str) -> list[str]:
     """The views of a service that are not in the online store."""
-    return not_online(online, resolve(library, service))
+    return unmaterialized_views(online, resolve(library, service))

@@ -11,17 +11,17 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.deployments.results import AttentionItem
 from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
-from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, Row
+from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, StatusRow
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import open_jobs
-from tondo.app.operations.project_lookup import families_in, home_of
+from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.runs.service.request import job_of
 
 _NOT_RUNNING = (DOWN, "not answering", "-", "0")
 
 
-def visible_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list[Row]:
+def visible_rows(platform: Platform, who: Identity, rows: Sequence[StatusRow]) -> list[StatusRow]:
     """The rows of the caller's projects, and the state of the parts that all projects share.
 
     The details of a shared part can name any project, so they need a role in all of them.
@@ -38,7 +38,7 @@ def visible_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list
     return visible
 
 
-def findings(rows: Sequence[Row], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
+def findings(rows: Sequence[StatusRow], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
     """A finding for each row of the status, and for each problem that needs attention."""
     for row in rows:
         state, summary = _state(row), f"desired: {row.desired}, running: {row.running}"
@@ -56,7 +56,7 @@ def findings(rows: Sequence[Row], problems: Sequence[AttentionItem]) -> Iterator
         )
 
 
-def _state(row: Row) -> str:
+def _state(row: StatusRow) -> str:
     if row.running in _NOT_RUNNING:
         return BROKEN
     # A process that is up has its counters in ``why``; other rows use it only for problems.
@@ -64,12 +64,12 @@ def _state(row: Row) -> str:
     return NOTICE if has_problem else OK
 
 
-def _projects(platform: Platform, rows: Sequence[Row]) -> Mapping[str, str]:
+def _projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[str, str]:
     """Maps each possible row subject to its project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]
-    families = families_in(platform)
-    projects = {each.address: home_of(each, families) for each in resources}
+    families = projects_by_family(platform)
+    projects = {each.address: resource_project(each, families) for each in resources}
     cluster = platform.cluster()
     if cluster is not None and any(row.subject.startswith(JOBS) for row in rows):
         with suppress(TondoError):  # the status must work while parts of the platform fail

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import projects_in, served_models, services_of
@@ -30,15 +30,15 @@ from tondo.app.monitoring.service.freshness import Freshness, freshness_of
 from tondo.app.slo.policy.downtime import Downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
 from tondo.app.slo.results import ServiceLevels, SloPeriod
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND, duration
 from tondo.features.offline.lake import Lake
 
-_SECONDS = 10.0
-_NONE = Counts()
-_STALE = MINUTE
+_TIMEOUT_S = 10.0
+_ZERO_COUNTS = Counts()
+_STALE_AFTER = MINUTE
 """Counts arrive every few seconds, so a gap this long means that counting has stopped."""
 
 
@@ -81,18 +81,18 @@ class ModelLevels(NamedTuple):
         }
 
 
-def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
+def measure_models(platform: Platform, project: str = "") -> list[ModelLevels]:
     """Returns service levels for all deployed models and chains, optionally in one project.
 
     Raises NotFound if the project does not exist.
     """
-    observed = _Observed(platform)
+    observed = _LedgerSnapshot(platform)
     with platform.catalog() as catalog:
         if project:
             catalog.get("Project", project)
         resources = catalog.resources("Chain", "Deployment", "Project")
         created = catalog.creation_times("Chain", "Deployment") if observed.downtime else {}
-        signals = replace(observed.signals, unserved=_unserved(catalog))
+        signals = replace(observed.signals, unserved=_unserved_reasons(catalog))
     projects, levels = projects_in(resources), []
     for model, resource in (served_models(resources) | dict(chains_in(resources))).items():
         if project in ("", resource.project):
@@ -103,12 +103,12 @@ def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
     return levels
 
 
-def unhealthy(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
+def unhealthy_deployments(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
     """Returns the health of the unhealthy deployments, keyed by name."""
     with platform.catalog() as catalog:
         projects = projects_in(catalog.resources("Project"))
-        unserved = _unserved(catalog)
-    signals = replace(_Observed(platform).signals, unserved=unserved)
+        unserved = _unserved_reasons(catalog)
+    signals = replace(_LedgerSnapshot(platform).signals, unserved=unserved)
     health = {}
     for each in deployments:
         model, slo = each.spec.get("model") or each.spec["family"], projects[each.project].slo
@@ -116,7 +116,7 @@ def unhealthy(platform: Platform, deployments: Iterable[Resource]) -> dict[str, 
     return {name: each for name, each in health.items() if each.state != "ok"}
 
 
-def _unserved(catalog: Catalog) -> dict[str, str]:
+def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
     """Maps each deployment or chain that is not serving to the reason, by address."""
     stored = catalog.list("Chain", "Deployment")
     deployments = (each for each in stored if each.resource.kind == "Deployment")
@@ -131,24 +131,24 @@ def _unserved(catalog: Catalog) -> dict[str, str]:
     return reasons
 
 
-class _Observed:
+class _LedgerSnapshot:
     """The counts in the ledger, plus any downtime or unobserved time since its last entry."""
 
     def __init__(self, platform: Platform) -> None:
         self._now = now = platform.clock.now()
-        ledger, is_running = LevelLedger(platform.home.levels), platform.cluster() is not None
-        self._counts = cache(partial(ledger.lately, now=now))
+        ledger, is_running = SloLedger(platform.home.levels), platform.cluster() is not None
+        self._counts = cache(partial(ledger.recent_counts, now=now))
         self._coverage = coverage = ledger.coverage(now, has_rates=not is_running)
         self._unobserved, self._ongoing = 0, Downtime(now, now)
         self.downtime = list(coverage.downtime)
         if is_running:
             silence = now - (coverage.until or _started_at(platform))
-            self._unobserved = silence if silence > _STALE else 0
+            self._unobserved = silence if silence > _STALE_AFTER else 0
         elif coverage.until is not None:  # the ledger gets this downtime at the next start
             self._ongoing = Downtime(coverage.until, now)
             self.downtime.append(self._ongoing)
         self._downtime_since = cache(lambda at: sum(each.length(at) for each in self.downtime))
-        alerts, _ = AlertBook(platform.home.alerts).read(now)
+        alerts, _ = AlertStore(platform.home.alerts).read(now)
         self.signals = HealthSignals(
             is_running=is_running,
             has_door=not any(
@@ -161,7 +161,10 @@ class _Observed:
 
     def period(self, model: str, length: int, created_at: int) -> Period:
         """Returns a model's counts for the last ``length`` µs, ignoring pre-deployment downtime."""
-        counts, start = self._counts(length).get(model, _NONE), max(self._now - length, created_at)
+        counts, start = (
+            self._counts(length).get(model, _ZERO_COUNTS),
+            max(self._now - length, created_at),
+        )
         estimated = self._coverage.estimates.get(length, {}).get(model, 0)
         if missed := round(self._coverage.rates.get(model, 0) * self._ongoing.length(start)):
             counts = replace(counts, failed=counts.failed + missed)
@@ -184,12 +187,12 @@ def service_levels(
     Pass ``has_freshness=False`` to skip the source freshness lookup. Raises NotFound if the project
     does not exist.
     """
-    models = measured(platform, project)
+    models = measure_models(platform, project)
     if not has_freshness:
         return [{**model.data(), "freshness": []} for model in models]
     with platform.catalog() as catalog:
         services = services_of(catalog.resources("ModelFamily"))
-    sources, rows = _Sources(platform, platform.clock.now()), list[DeploymentSlo]()
+    sources, rows = _FreshnessCache(platform, platform.clock.now()), list[DeploymentSlo]()
     for model in models:
         service = services.get(model.deployment.spec.get("family", ""))  # a chain has none
         freshness = sources.of(service, model.promised.slo.freshness) if service else []
@@ -213,12 +216,12 @@ def _counts(period: Period) -> SloPeriod:
 
 
 @dataclass(eq=False)
-class _Sources:
+class _FreshnessCache:
     """Finds the newest event of each source, once for all deployments."""
 
     platform: Platform
     now: int
-    _known: dict[tuple[str, int], Freshness] = field(default_factory=dict)
+    _cache: dict[tuple[str, int], Freshness] = field(default_factory=dict)
 
     def of(self, service: str, allowed: int) -> list[SourceFreshness]:
         """The sources that a service reads, and whether each had an event in the allowed time."""
@@ -231,12 +234,12 @@ class _Sources:
 
     def _freshness(self, source: Source, max_age: int) -> Freshness:
         key = source.name, max_age
-        if key not in self._known:
-            self._known[key] = Freshness(source.name, None)
+        if key not in self._cache:
+            self._cache[key] = Freshness(source.name, None)
             if source.at is not None or source.table in self._tables:
                 with suppress(Unavailable):  # an unreachable external table
-                    (self._known[key],) = freshness_of(self._lake, [source], self.now, max_age)
-        return self._known[key]
+                    (self._cache[key],) = freshness_of(self._lake, [source], self.now, max_age)
+        return self._cache[key]
 
     @cached_property
     def _library(self) -> Library:
@@ -263,13 +266,13 @@ def traffic(platform: Platform) -> dict[str, ModelTraffic]:
     from tondo.serving.on_ray import traffic as traffic_of
 
     try:
-        replicas = traffic_of(platform.settings.serving.places, _SECONDS)
+        replicas = traffic_of(platform.settings.serving.places, _TIMEOUT_S)
     except Exception:  # the overview reports outages separately
         return {}
-    return added_up(replicas)
+    return merge_traffic(replicas)
 
 
-def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, ModelTraffic]:
+def merge_traffic(replicas: Iterable[Mapping[str, Any]]) -> dict[str, ModelTraffic]:
     """Sums the per-model counts from several replicas."""
     counts = defaultdict[str, Counter[str]](Counter)
     latencies = defaultdict[str, Counter[int]](Counter)
@@ -281,12 +284,12 @@ def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, ModelTraffic]:
         model: {
             "failed": counts[model]["failed"],
             "degraded": counts[model]["degraded"],
-            "latencies": {longest(b): n for b, n in sorted(buckets.items())},
+            "latencies": {bucket_upper_bound(b): n for b, n in sorted(buckets.items())},
         }
         for model, buckets in latencies.items()
     }
 
 
-def longest(bucket: int) -> int:
+def bucket_upper_bound(bucket: int) -> int:
     """Returns the upper bound (µs) of an ``Outcomes.latencies`` bucket."""
     return round(2 ** (bucket / 2))

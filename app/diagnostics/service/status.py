@@ -9,7 +9,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, TypeVar
 
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployed_models, services_of
 from tondo.app.cluster.service.processes import memory_of, processes_of
 from tondo.app.deployments.policy.serving_health import why_unserved
@@ -19,7 +19,7 @@ from tondo.app.errors import DamagedData
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import without_home
+from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.app.installation.services import Service, running_services, started_services
 from tondo.app.installation.settings import Settings
 from tondo.app.streams.results import StreamWorkerHealth
@@ -29,9 +29,9 @@ from tondo.serving.capacity.dedicated_replicas import Own
 from tondo.serving.models.desired import load_state
 
 T = TypeVar("T")
-_SECONDS = 10.0
+_TIMEOUT_S = 10.0
 UP, DOWN = "up", "down"
-_LEAVING = "model "
+_DRAINING_PREFIX = "model "
 """Row name prefix for models whose deployment was deleted."""
 JOBS = "jobs/"
 """Subject prefix for Ray jobs."""
@@ -40,7 +40,7 @@ API = "tondo-api"
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class StatusRow:
     """One process or deployment: its desired and actual state, and why they differ.
 
     ``subject`` is what the row is about (see ``ownership``), or "" for a part that all projects
@@ -64,7 +64,7 @@ class Row:
 
 
 @dataclass(frozen=True, slots=True)
-class Live:
+class ClusterSnapshot:
     """A snapshot of the cluster: actors, the control loop, Serve and running jobs.
 
     ``streams`` holds the health of each worker that responded. ``serving`` maps each shared pool to
@@ -84,7 +84,7 @@ class Live:
     services: Collection[Service] | None = ()
 
 
-def status(platform: Platform) -> list[Row]:
+def status(platform: Platform) -> list[StatusRow]:
     """The process table, as far as it can be determined."""
     cluster = read_cluster(platform.home.cluster)
     with platform.catalog() as catalog:
@@ -92,37 +92,41 @@ def status(platform: Platform) -> list[Row]:
     library = platform.library()
     offline = _offline_features(platform, library, stored)
     deployments = [each for each in stored if each.resource.kind == "Deployment"]
-    live = _look(platform.home, platform.settings, cluster) if cluster and cluster.alive() else None
-    if not isinstance(live, Live):
+    live = (
+        _query_with_timeout(platform.home, platform.settings, cluster)
+        if cluster and cluster.alive()
+        else None
+    )
+    if not isinstance(live, ClusterSnapshot):
         why = "the platform is not running: tondo up"
         down = (replace(_deployment(each), running=DOWN, why=why) for each in deployments)
-        return [_stopped(cluster, live), *down, *offline]
+        return [_ray_down_row(cluster, live), *down, *offline]
     assert cluster is not None
     return [
         _ray(cluster),
         _control(live),
-        *_serving(platform.settings, live),
+        *_serving_rows(platform.settings, live),
         *_api(platform.settings, live),
         *_services(platform.home, live),
         *_actors(platform.settings, library, live),
-        *(Row(job, "running", "running", subject=f"{JOBS}{job}") for job in live.jobs),
+        *(StatusRow(job, "running", "running", subject=f"{JOBS}{job}") for job in live.jobs),
         *map(_deployment, deployments),
-        *_leaving(platform.home, stored),
+        *_draining_rows(platform.home, stored),
         *offline,
     ]
 
 
-def _stopped(cluster: Cluster | None, problem: str | None) -> Row:
+def _ray_down_row(cluster: Cluster | None, problem: str | None) -> StatusRow:
     if cluster is None:
-        return Row("ray", DOWN, DOWN)
+        return StatusRow("ray", DOWN, DOWN)
     if problem is None:
-        return Row("ray", UP, DOWN, "the head process has exited; restart it: tondo up")
-    return Row("ray", UP, "not answering", problem)
+        return StatusRow("ray", UP, DOWN, "the head process has exited; restart it: tondo up")
+    return StatusRow("ray", UP, "not answering", problem)
 
 
-def _look(home: Home, settings: Settings, cluster: Cluster) -> Live | str:
+def _query_with_timeout(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot | str:
     """Returns the cluster's state or an error message; times out, as Ray hangs on a dead head."""
-    results: SimpleQueue[Live | str] = SimpleQueue()
+    results: SimpleQueue[ClusterSnapshot | str] = SimpleQueue()
 
     def query() -> None:
         try:
@@ -133,12 +137,12 @@ def _look(home: Home, settings: Settings, cluster: Cluster) -> Live | str:
     # A daemon thread, so that this process can end while Ray is still waiting.
     Thread(target=query, daemon=True).start()
     try:
-        return results.get(timeout=3 * _SECONDS)
+        return results.get(timeout=3 * _TIMEOUT_S)
     except Empty:
-        return f"no response from {cluster.address} in {3 * _SECONDS:g} s"
+        return f"no response from {cluster.address} in {3 * _TIMEOUT_S:g} s"
 
 
-def _query(home: Home, settings: Settings, cluster: Cluster) -> Live:
+def _query(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot:
     from tondo.actors.control.loop import NAME
     from tondo.app.installation.actor_names import STREAM
     from tondo.app.installation.jobs.ray_jobs import running_jobs
@@ -151,24 +155,24 @@ def _query(home: Home, settings: Settings, cluster: Cluster) -> Live:
     if NAME in states:
         try:
             actor = ray.get_actor(NAME, namespace=NAMESPACE)
-            control = ray.get(actor.status.remote(), timeout=_SECONDS)
+            control = ray.get(actor.status.remote(), timeout=_TIMEOUT_S)
         except Exception as error:
             control = {"failure": f"{type(error).__name__}: {error}".splitlines()[0]}
     streams = [n for n, state in states.items() if n.startswith(f"{STREAM}:") and state == "ALIVE"]
-    return Live(
+    return ClusterSnapshot(
         states,
-        worker_health(streams, _SECONDS),
+        worker_health(streams, _TIMEOUT_S),
         control,
         {tier: _serve_state(app_name(tier)) for tier in settings.serving.places},
-        _answer(partial(running_jobs, cluster), ()),
-        _answer(own_replicas, {}),  # the rows of the shared replicas report it
+        _query_or_default(partial(running_jobs, cluster), ()),
+        _query_or_default(own_replicas, {}),  # the rows of the shared replicas report it
         _serve_state(API)[0],
-        frozenset(without_home(home)),
-        _answer(running_services, None),
+        frozenset(nodes_without_home(home)),
+        _query_or_default(running_services, None),
     )
 
 
-def _answer(query: Callable[[], T], default: T) -> T:
+def _query_or_default(query: Callable[[], T], default: T) -> T:
     """Returns the result of a query, or a default if it fails."""
     try:
         return query()
@@ -202,37 +206,39 @@ def _serve_state(application: str) -> tuple[str, int | None]:
     return details.status.value, predictor.replica_states.get("RUNNING", 0) if predictor else 0
 
 
-def _ray(cluster: Cluster) -> Row:
+def _ray(cluster: Cluster) -> StatusRow:
     if not cluster.owned:
-        return Row("ray", UP, UP, f"joined at {cluster.address}")
+        return StatusRow("ray", UP, UP, f"joined at {cluster.address}")
     processes = processes_of(cluster)
     memory = memory_of(processes) / 2**20
-    return Row("ray", UP, UP, f"{len(processes)} processes, {memory:,.0f} MiB, {cluster.address}")
+    return StatusRow(
+        "ray", UP, UP, f"{len(processes)} processes, {memory:,.0f} MiB, {cluster.address}"
+    )
 
 
-def _control(live: Live) -> Row:
+def _control(live: ClusterSnapshot) -> StatusRow:
     control = live.control
     if not control:
-        return Row("tondo:control", UP, DOWN, "restart it: tondo up")
+        return StatusRow("tondo:control", UP, DOWN, "restart it: tondo up")
     if "failure" in control:
-        return Row("tondo:control", UP, "not answering", control["failure"])
+        return StatusRow("tondo:control", UP, "not answering", control["failure"])
     counts = f"{control['steps']} steps, {control['failures']} failed"
     last = f"; last: {control['last_failure']}" if control["last_failure"] else ""
-    return Row("tondo:control", UP, UP, counts + last)
+    return StatusRow("tondo:control", UP, UP, counts + last)
 
 
-def _serving(settings: Settings, live: Live) -> Iterator[Row]:
-    minimum, maximum = settings.fewest_replicas, settings.serving.most_replicas
+def _serving_rows(settings: Settings, live: ClusterSnapshot) -> Iterator[StatusRow]:
+    minimum, maximum = settings.min_replicas, settings.serving.replica_limit
     desired = str(minimum) if maximum == minimum else f"{minimum} to {maximum}"
     for tier, (state, running) in live.serving.items():
         name = f"predictor replicas, tier {tier}" if tier else "predictor replicas"
         why = "" if running is not None and minimum <= running <= maximum else state
-        yield Row(name, desired, "-" if running is None else str(running), why)
+        yield StatusRow(name, desired, "-" if running is None else str(running), why)
     for model, dedicated in sorted(live.own.items()):
         why = "" if minimum <= dedicated.running <= maximum else dedicated.state
         routing = "" if dedicated.is_asked else "served by the shared replicas"
         notes = "; ".join(filter(None, (why, routing)))
-        yield Row(
+        yield StatusRow(
             f"predictor replicas, {model}",
             desired,
             str(dedicated.running),
@@ -241,43 +247,43 @@ def _serving(settings: Settings, live: Live) -> Iterator[Row]:
         )
 
 
-def _api(settings: Settings, live: Live) -> list[Row]:
+def _api(settings: Settings, live: ClusterSnapshot) -> list[StatusRow]:
     if settings.http.api == "off":
         return []
     is_up = live.api == "RUNNING"
-    return [Row("control API", UP, UP if is_up else DOWN, "" if is_up else live.api.lower())]
+    return [StatusRow("control API", UP, UP if is_up else DOWN, "" if is_up else live.api.lower())]
 
 
-def _services(home: Home, live: Live) -> Iterator[Row]:
+def _services(home: Home, live: ClusterSnapshot) -> Iterator[StatusRow]:
     try:
         services = started_services(home)
     except DamagedData as error:
-        yield Row("optional services", UP, "-", f"{error.what}. {error.hint}")
+        yield StatusRow("optional services", UP, "-", f"{error.what}. {error.hint}")
         return
     for service in services:
         if live.services is None:
-            yield Row(service.title, UP, "-", "Serve is not responding")
+            yield StatusRow(service.title, UP, "-", "Serve is not responding")
         elif service in live.services:
-            yield Row(service.title, UP, UP)
+            yield StatusRow(service.title, UP, UP)
         else:
-            yield Row(service.title, UP, DOWN, f"start it: {service.command} start")
+            yield StatusRow(service.title, UP, DOWN, f"start it: {service.command} start")
 
 
-def _actors(settings: Settings, library: Library, live: Live) -> list[Row]:
-    from tondo.app.cluster.service.loop.plane import wanted_actors
+def _actors(settings: Settings, library: Library, live: ClusterSnapshot) -> list[StatusRow]:
+    from tondo.app.cluster.service.loop.plane import desired_actors
     from tondo.app.installation.actor_names import stream_actors
 
     streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
     rows, caches = [], settings.online.cache_actors
-    for name in sorted(wanted_actors(library, caches, live.apart)):
+    for name in sorted(desired_actors(library, caches, live.apart)):
         state = live.actors.get(name, "DEAD")
         is_up = state == "ALIVE"
-        why = _partition(live.streams.get(name)) if is_up else state.lower()
-        rows.append(Row(name, UP, UP if is_up else DOWN, why, streams.get(name, "")))
+        why = _format_worker_health(live.streams.get(name)) if is_up else state.lower()
+        rows.append(StatusRow(name, UP, UP if is_up else DOWN, why, streams.get(name, "")))
     return rows
 
 
-def _partition(health: StreamWorkerHealth | None) -> str:
+def _format_worker_health(health: StreamWorkerHealth | None) -> str:
     """The health of a stream worker as one line."""
     if health is None:
         return ""
@@ -313,24 +319,24 @@ def _message_counts(health: StreamWorkerHealth) -> str:
     return f"{text} ({', '.join(others)})" if others else text
 
 
-def _leaving(home: Home, stored: tuple[Stored, ...]) -> list[Row]:
+def _draining_rows(home: Home, stored: tuple[StoredResource, ...]) -> list[StatusRow]:
     """Returns rows for models that are still served after their deployment was deleted."""
     state = load_state(home.serving_state)
     deployed = deployed_models(each.resource for each in stored)
     models = () if state is None else state.models
     deleted = {m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT}
     return [
-        Row(f"{_LEAVING}{name}", "-", f"version {number}", subject=f"models/{name}")
+        StatusRow(f"{_DRAINING_PREFIX}{name}", "-", f"version {number}", subject=f"models/{name}")
         for name, number in deleted.items()
     ]
 
 
 def is_leaving(process: str, model: str) -> bool:
     """Returns whether a row is for a deleted deployment's model; "" matches any model."""
-    return process == _LEAVING + model if model else process.startswith(_LEAVING)
+    return process == _DRAINING_PREFIX + model if model else process.startswith(_DRAINING_PREFIX)
 
 
-def _deployment(stored: Stored) -> Row:
+def _deployment(stored: StoredResource) -> StatusRow:
     status, ready = stored.status, stored.status.condition("Ready")
     serving = status.detail.get("serving")
     unserved = why_unserved(status)
@@ -339,12 +345,12 @@ def _deployment(stored: Stored) -> Row:
     if serving and unserved:
         why = f"{status.phase}: {unserved}"
     address = stored.resource.address
-    return Row(address, _reference(stored), running, why, address)
+    return StatusRow(address, _reference(stored), running, why, address)
 
 
 def _offline_features(
-    platform: Platform, library: Library, stored: tuple[Stored, ...]
-) -> list[Row]:
+    platform: Platform, library: Library, stored: tuple[StoredResource, ...]
+) -> list[StatusRow]:
     """The views that a deployed model reads but that are not in the online store."""
     resources = [each.resource for each in stored]
     families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
@@ -354,12 +360,12 @@ def _offline_features(
     }
     addresses = {view: f"FeatureView/{view}" for view in sorted(views)}
     return [
-        Row(address, "online", "-", f"tondo features materialize {view}", address)
+        StatusRow(address, "online", "-", f"tondo features materialize {view}", address)
         for view, address in addresses.items()
     ]
 
 
-def _reference(deployment: Stored) -> str:
+def _reference(deployment: StoredResource) -> str:
     """``family:3`` or ``family@alias``, as on the command line."""
     family, version = deployment.resource.spec["family"], str(deployment.resource.spec["version"])
     return f"{family}:{version}" if version.isdecimal() else f"{family}@{version.removeprefix('@')}"

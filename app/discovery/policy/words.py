@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 
 _WORD = re.compile(r"[^\W_]+")
-_PLACES = ("name", "labels", "about", "made_of")
+_RANKED_COLUMNS = ("name", "labels", "about", "made_of")
 
 
 @dataclass(frozen=True, slots=True)
-class SearchText:
+class SearchQuery:
     """A search query. Its words can match in any field and in any order."""
 
     text: str
@@ -42,24 +42,26 @@ class SearchText:
         feature = "substr(name, -length(:as_feature)) = :as_feature"
         exact_match = f"name = :text OR instr(name, :as_view) = 1 OR {feature}"
         prefix_match = "instr(name, :text) = 1 OR instr(name, :as_feature)"
-        ranks = " + ".join(map(_merit, range(len(self.words)))) or "NULL"
+        ranks = " + ".join(map(_word_rank, range(len(self.words)))) or "NULL"
         name_rank = f"CASE WHEN {exact_match} THEN 0 WHEN {prefix_match} THEN 1 ELSE 2 END"
         return f"{name_rank}, {ranks}, deprecated, name"
 
 
-def _merit(number: int) -> str:
-    cases = (f"WHEN instr({column}, :word{number}) THEN {i}" for i, column in enumerate(_PLACES))
+def _word_rank(number: int) -> str:
+    cases = (
+        f"WHEN instr({column}, :word{number}) THEN {i}" for i, column in enumerate(_RANKED_COLUMNS)
+    )
     return f"CASE {' '.join(cases)} END"
 
 
-def words_in(*texts: str) -> set[str]:
+def split_words(*texts: str) -> set[str]:
     """Splits strings into distinct words, treating underscores as separators."""
     return {word for text in texts for word in _WORD.findall(text)}
 
 
-def meant(
-    search: SearchText, is_indexed: Callable[[str], bool], words: Callable[[int], Iterable[str]]
-) -> SearchText | None:
+def correct_spelling(
+    search: SearchQuery, is_indexed: Callable[[str], bool], words: Callable[[int], Iterable[str]]
+) -> SearchQuery | None:
     """Returns the query with misspelled words corrected, or None if there is no suggestion."""
 
     def correct(match: re.Match[str]) -> str:
@@ -73,4 +75,4 @@ def meant(
 
     original = search.text.lower()
     text = _WORD.sub(correct, original)
-    return None if "\n" in text or text == original else SearchText(text)
+    return None if "\n" in text or text == original else SearchQuery(text)

@@ -25,7 +25,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.features.values.naming import did_you_mean
 
-_NAMED = ("FeatureService", "FeatureView", "RequestView", "Source")
+_LOOKUP_KINDS = ("FeatureService", "FeatureView", "RequestView", "Source")
 """The kinds that a plain name may refer to, in order of preference."""
 
 
@@ -40,32 +40,32 @@ def describe(discovery: Discovery, ref: str) -> Description:
         return describe_feature(discovery, name, feature)
     addresses = set(discovery.index.addresses())
     if f"ModelFamily/{ref}" in addresses:
-        return _model(discovery, ref)
-    address = next((a for kind in _NAMED if (a := f"{kind}/{name}") in addresses), None)
+        return _describe_model(discovery, ref)
+    address = next((a for kind in _LOOKUP_KINDS if (a := f"{kind}/{name}") in addresses), None)
     if address is None and "." in ref:
-        return _column(discovery, ref)
+        return _describe_column(discovery, ref)
     if address is None:
-        names = [a.split("/")[1] for a in addresses if a.split("/")[0] in _NAMED]
+        names = [a.split("/")[1] for a in addresses if a.split("/")[0] in _LOOKUP_KINDS]
         hint = did_you_mean(name, names, "views, services and sources")
         raise NotFound(f"view, service or source {name!r} not found", hint)
     library = discovery.library([address])
     if address.startswith("FeatureService/"):
-        return _service(discovery, library, library.service(name))
+        return _describe_service(discovery, library, library.service(name))
     if address.startswith("Source/"):
-        return _source(discovery, library, name)
-    return _view(discovery, library, library.any_view(name))
+        return _describe_source(discovery, library, name)
+    return _describe_view(discovery, library, library.any_view(name))
 
 
 def describe_view(discovery: Discovery, name: str) -> ViewDescription:
     """Describes a view, even if a service has the same name. Raises NotFound with a hint."""
-    library = _with_view(discovery, name)
-    return _view(discovery, library, library.any_view(name))
+    library = _library_for_view(discovery, name)
+    return _describe_view(discovery, library, library.any_view(name))
 
 
 def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDescription:
     """Describes a feature of a view, ignoring any ``@fingerprint``. Raises NotFound with a hint."""
     view = view.partition("@")[0]
-    library = _with_view(discovery, view)
+    library = _library_for_view(discovery, view)
     definition = library.any_view(view)
     rows = rows_of(library, definition)
     row = next((row for row in rows if row["feature"] == feature), None)
@@ -76,13 +76,13 @@ def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDe
     return {
         **row,
         "fingerprint": definition.fingerprint,
-        "madeOf": made_of(discovery, node),
+        "madeOf": upstream_columns(discovery, node),
         "features": _features(discovery.index.readers(node)),
-        **used_by(discovery, [node]),
+        **downstream_users(discovery, [node]),
     }
 
 
-def _with_view(discovery: Discovery, view: str) -> Library:
+def _library_for_view(discovery: Discovery, view: str) -> Library:
     addresses = [
         a for a in (f"FeatureView/{view}", f"RequestView/{view}") if discovery.index.has(a)
     ]
@@ -106,7 +106,7 @@ def _inputs(view: FeatureView | RequestView) -> ViewInputs:
     }
 
 
-def _view(
+def _describe_view(
     discovery: Discovery, library: Library, view: FeatureView | RequestView
 ) -> ViewDescription:
     rows = rows_of(library, view)
@@ -119,15 +119,17 @@ def _view(
         "tags": list(view.tags),
         **_inputs(view),
         "features": rows,
-        **used_by(discovery, [f"feature/{row['ref']}" for row in rows]),
+        **downstream_users(discovery, [f"feature/{row['ref']}" for row in rows]),
     }
 
 
-def _service(discovery: Discovery, library: Library, service: FeatureService) -> ServiceDescription:
+def _describe_service(
+    discovery: Discovery, library: Library, service: FeatureService
+) -> ServiceDescription:
     from tondo.features.definitions.library import resolve
 
     plan, node = resolve(library, service), f"service/{service.name}"
-    users = used_by(discovery, [node])
+    users = downstream_users(discovery, [node])
     return {
         "service": service.name,
         "owner": service.owner,
@@ -140,13 +142,13 @@ def _service(discovery: Discovery, library: Library, service: FeatureService) ->
         "keys": dict(plan.key_columns),
         "request": dict(plan.request_columns),
         "features": [{"column": o.column, "ref": o.ref, "dtype": o.dtype} for o in plan.outputs],
-        "madeOf": made_of(discovery, node),
+        "madeOf": upstream_columns(discovery, node),
         "models": users["models"],
         "deployments": users["deployments"],
     }
 
 
-def _source(discovery: Discovery, library: Library, name: str) -> SourceDescription:
+def _describe_source(discovery: Discovery, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
     return {
@@ -160,7 +162,7 @@ def _source(discovery: Discovery, library: Library, name: str) -> SourceDescript
     }
 
 
-def _column(discovery: Discovery, ref: str) -> ColumnDescription:
+def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
     """Describes a source column (by source or table name) or a request field."""
     prefix = ref.partition(".")[0]
     if prefix == "request":
@@ -173,9 +175,9 @@ def _column(discovery: Discovery, ref: str) -> ColumnDescription:
             "deployments": readers["deployments"],
         }
     sources = [a.split("/")[1] for a in discovery.index.addresses() if a.startswith("Source/")]
-    column = _column_in(discovery, [prefix], ref) if prefix in sources else None
+    column = _find_column(discovery, [prefix], ref) if prefix in sources else None
     if column is None or column[1] not in (column[0].schema or {}):
-        column = _column_in(discovery, sources, ref) or column
+        column = _find_column(discovery, sources, ref) or column
     if column is None:
         prefix = ref.rpartition(".")[0]
         hint = did_you_mean(prefix, sources, "sources")
@@ -193,7 +195,7 @@ def _column(discovery: Discovery, ref: str) -> ColumnDescription:
     }
 
 
-def _column_in(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
+def _find_column(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
     """The source that a reference belongs to, and the column's name; both may contain dots."""
     sources = discovery.library([f"Source/{name}" for name in names]).sources()
     columns = [
@@ -205,42 +207,42 @@ def _column_in(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[So
     return next((c for c in columns if c[1] in (c[0].schema or {})), next(iter(columns), None))
 
 
-def _model(discovery: Discovery, family: str) -> ModelInputsDescription:
+def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription:
     node = f"model/{family}"
     return {
         "model": family,
-        "services": _named("service", discovery.index.made_of(node)),
-        "madeOf": made_of(discovery, node),
-        "deployments": used_by(discovery, [node])["deployments"],
+        "services": _names_of_kind("service", discovery.index.upstream_nodes(node)),
+        "madeOf": upstream_columns(discovery, node),
+        "deployments": downstream_users(discovery, [node])["deployments"],
     }
 
 
 def _readers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
     """Returns the features that read any of the lineage nodes, and their users."""
     readers = {reader for node in nodes for reader in discovery.index.readers(node)}
-    users: DefinitionUsers = used_by(discovery, nodes)
+    users: DefinitionUsers = downstream_users(discovery, nodes)
     return {"features": _features(readers), **users}
 
 
-def made_of(discovery: Discovery, node: str) -> list[str]:
+def upstream_columns(discovery: Discovery, node: str) -> list[str]:
     """Returns the columns and request fields upstream of a node, as ``source.column``."""
-    return _named("column", discovery.index.made_of(node))
+    return _names_of_kind("column", discovery.index.upstream_nodes(node))
 
 
-def used_by(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
+def downstream_users(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
     """Returns the services, models and deployments downstream of any of the nodes."""
     readers = {reader for node in nodes for reader in discovery.index.readers(node)}
     return {
-        "services": _named("service", readers),
-        "models": _named("model", readers),
-        "deployments": discovery.deployed(_named("deployment", readers)),
+        "services": _names_of_kind("service", readers),
+        "models": _names_of_kind("model", readers),
+        "deployments": discovery.deployed(_names_of_kind("deployment", readers)),
     }
 
 
 def _features(nodes: Iterable[str]) -> list[str]:
     """Single features, without the ``view:*`` entries that group them."""
-    return [name for name in _named("feature", nodes) if not name.endswith(":*")]
+    return [name for name in _names_of_kind("feature", nodes) if not name.endswith(":*")]
 
 
-def _named(kind: str, nodes: Iterable[str]) -> list[str]:
+def _names_of_kind(kind: str, nodes: Iterable[str]) -> list[str]:
     return sorted(t.removeprefix(f"{kind}/") for t in nodes if t.startswith(f"{kind}/"))

@@ -26,7 +26,7 @@ def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) 
     ``hidden`` counts the nodes that the caller cannot access. Raises NotFound if the node itself is
     missing or hidden.
     """
-    related = {root, *index.made_of(root), *index.readers(root)}
+    related = {root, *index.upstream_nodes(root), *index.readers(root)}
     if len(related) == 1 or not is_visible(root):
         raise NotFound(
             f'"{root}" not found',

@@ -16,7 +16,7 @@ from typing import Any
 import orjson
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.discovery.policy.words import SearchText, words_in
+from tondo.app.discovery.policy.words import SearchQuery, split_words
 from tondo.app.discovery.results import ListedFeature
 from tondo.app.discovery.service.lineage import reads_of
 from tondo.app.discovery.service.rows import UNKNOWN, rows_of
@@ -50,7 +50,7 @@ Load = Callable[[Collection[str]], tuple[Sequence[Resource], Library]]
 
 
 @dataclass(frozen=True, slots=True)
-class Filters:
+class FeatureFilters:
     """Filters for features; None matches everything."""
 
     owner: str | None = None
@@ -66,7 +66,7 @@ class Filters:
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class FeaturePage:
     """A page of matching rows, and the total number of matches."""
 
     rows: list[ListedFeature]
@@ -77,7 +77,7 @@ class FeatureIndex:
     """All features of a catalog, searchable by words and filters, with their lineage."""
 
     def __init__(self, path: Path | None) -> None:
-        self._db = _opened(path)
+        self._db = _open_database(path)
 
     def close(self) -> None:
         """Closes the file."""
@@ -92,16 +92,16 @@ class FeatureIndex:
         """Updates changed resources and removes deleted ones; returns how many there were."""
         changed = self._update(stamps, load)
         unread = self._db.execute("SELECT 1 FROM resources WHERE stamp = '' LIMIT 1").fetchone()
-        with self._writing():
+        with self._transaction():
             self._db.execute("DELETE FROM revision")
             self._db.execute("INSERT INTO revision VALUES (?)", ("" if unread else revision,))
         return changed
 
     def _update(self, stamps: Stamps, load: Load) -> int:
-        if not self._changed(stamps):
+        if not self._changed_addresses(stamps):
             return 0
-        with self._writing():
-            changed = self._changed(stamps)
+        with self._transaction():
+            changed = self._changed_addresses(stamps)
             for table in _TABLES:
                 query = f"DELETE FROM {table} WHERE address = ?"
                 self._db.executemany(query, [(address,) for address in changed])
@@ -114,11 +114,11 @@ class FeatureIndex:
 
     def page(
         self,
-        filters: Filters,
+        filters: FeatureFilters,
         limit: int | None = None,
         offset: int = 0,
-        search: SearchText | None = None,
-    ) -> Page:
+        search: SearchQuery | None = None,
+    ) -> FeaturePage:
         """Returns a page of matching features, best match first.
 
         Without a search, features are listed by view in definition order, with request views last.
@@ -138,9 +138,9 @@ class FeatureIndex:
         # Parsing all rows as one JSON array takes a third of the time.
         rows = orjson.loads(b"[%s]" % b",".join(row for (row,) in self._db.execute(query, values)))
         if limit is None and not offset:
-            return Page(rows, len(rows))
+            return FeaturePage(rows, len(rows))
         count = f"SELECT count(*) FROM features WHERE {where}"
-        return Page(rows, self._db.execute(count, values).fetchone()[0])
+        return FeaturePage(rows, self._db.execute(count, values).fetchone()[0])
 
     def known_words(self, length: int) -> list[str]:
         """The indexed words of about this length."""
@@ -170,11 +170,11 @@ class FeatureIndex:
 
     def readers(self, node: str) -> list[str]:
         """Returns all lineage nodes downstream of a node, sorted."""
-        return self._related(node, "reader", "read")
+        return self._traverse(node, "reader", "read")
 
-    def made_of(self, node: str) -> list[str]:
+    def upstream_nodes(self, node: str) -> list[str]:
         """Returns all lineage nodes upstream of a node, sorted."""
-        return self._related(node, "read", "reader")
+        return self._traverse(node, "read", "reader")
 
     def reads_among(self, nodes: Collection[str]) -> list[tuple[str, str]]:
         """Returns the direct (reader, input) edges between the nodes, sorted."""
@@ -185,7 +185,7 @@ class FeatureIndex:
             ORDER BY reader, read"""
         return list(self._db.execute(query, {"things": orjson.dumps(sorted(nodes)).decode()}))
 
-    def _related(self, node: str, result: str, start: str) -> list[str]:
+    def _traverse(self, node: str, result: str, start: str) -> list[str]:
         query = f"""
             WITH RECURSIVE found (thing) AS (
                 SELECT :thing UNION
@@ -193,7 +193,7 @@ class FeatureIndex:
             SELECT thing FROM found WHERE thing != :thing ORDER BY thing"""
         return [related for (related,) in self._db.execute(query, {"thing": node})]
 
-    def _changed(self, stamps: Stamps) -> list[str]:
+    def _changed_addresses(self, stamps: Stamps) -> list[str]:
         """Lists added, deleted and changed resources, plus all request views if any changed."""
         indexed = dict(self._db.execute("SELECT address, stamp FROM resources"))
         changed = [a for a in {**indexed, **stamps} if indexed.get(a) != stamps.get(a)]
@@ -212,24 +212,24 @@ class FeatureIndex:
             "INSERT INTO resources VALUES (?, ?)", (address, stamp if has_types else "")
         )
         for row in rows:
-            texts, tags = _texts(row), "\n".join(row["tags"])
+            texts, tags = _search_fields(row), "\n".join(row["tags"])
             filters = (row["entity"], row["source"], row["owner"], tags, bool(row["deprecated"]))
             entry = self._db.execute(_INSERT, (address, *filters, *texts, "\n".join(texts)))
             blob = (entry.lastrowid, address, orjson.dumps(row))
             self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", blob)
-        words = {word for row in rows for word in words_in(*_texts(row))}
+        words = {word for row in rows for word in split_words(*_search_fields(row))}
         self._db.executemany("INSERT INTO words VALUES (?, ?)", [(address, w) for w in words])
         reads = [(address, *read) for read in reads_of(resource)]
         self._db.executemany("INSERT INTO reads VALUES (?, ?, ?)", reads)
 
     @contextmanager
-    def _writing(self) -> Iterator[None]:
+    def _transaction(self) -> Iterator[None]:
         try:
             self._db.execute("BEGIN IMMEDIATE")
             yield
             self._db.execute("COMMIT")
         except sqlite3.Error as error:
-            raise _broken(error) from error
+            raise _index_error(error) from error
         finally:
             if self._db.in_transaction:
                 self._db.execute("ROLLBACK")
@@ -238,7 +238,7 @@ class FeatureIndex:
 _INSERT = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
 
 
-def _texts(row: ListedFeature) -> tuple[str, str, str, str]:
+def _search_fields(row: ListedFeature) -> tuple[str, str, str, str]:
     """Returns a feature's searchable fields: name, tags, description and definition."""
     metadata = (row["description"], row["owner"], row["entity"], row["source"], row["deprecated"])
     texts = (
@@ -249,7 +249,7 @@ def _texts(row: ListedFeature) -> tuple[str, str, str, str]:
     return name, labels, description, made_of
 
 
-def _opened(path: Path | None) -> sqlite3.Connection:
+def _open_database(path: Path | None) -> sqlite3.Connection:
     """Opens the index database, and recreates its tables if the schema version differs."""
     try:
         db = sqlite3.connect(path or ":memory:", isolation_level=None, timeout=60)
@@ -267,11 +267,11 @@ def _opened(path: Path | None) -> sqlite3.Connection:
             db.execute(f"PRAGMA user_version = {_VERSION}")
         db.execute("COMMIT")
     except sqlite3.Error as error:
-        raise _broken(error) from error
+        raise _index_error(error) from error
     return db
 
 
-def _broken(error: sqlite3.Error) -> Unavailable:
+def _index_error(error: sqlite3.Error) -> Unavailable:
     return Unavailable(
         f"cannot use the feature index: {error}",
         "Delete control/features.db in TONDO_HOME; the next command rebuilds it.",

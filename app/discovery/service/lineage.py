@@ -20,15 +20,15 @@ from tondo.features.definitions.views import (
 )
 from tondo.features.language.aggregations import Aggregation
 
-Read = tuple[str, str]
+LineageEdge = tuple[str, str]
 """A lineage edge: (reader, input)."""
 
 
-def reads_of(resource: Resource) -> list[Read]:
+def reads_of(resource: Resource) -> list[LineageEdge]:
     """The direct inputs of a resource, or of each of its features."""
     definition = resource.definition
     if isinstance(definition, FeatureView | RequestView):
-        return list(_view(definition))
+        return list(_view_edges(definition))
     if isinstance(definition, FeatureService):
         return [(f"service/{definition.name}", _member(each)) for each in definition.views]
     if resource.kind == "ModelFamily":
@@ -38,7 +38,7 @@ def reads_of(resource: Resource) -> list[Read]:
     return []
 
 
-def _view(view: FeatureView | RequestView) -> Iterator[Read]:
+def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
     events, source, joined = f"events/{view.name}", "request", dict[str, str]()
     if isinstance(view, FeatureView):
         source = view.source.name
@@ -57,18 +57,18 @@ def _view(view: FeatureView | RequestView) -> Iterator[Read]:
             continue
         for read in feature.names():
             if read.startswith("@"):
-                yield reader, _named(read[1:] if ":" in read else f"{view.name}:{read[1:]}")
+                yield reader, _feature_node(read[1:] if ":" in read else f"{view.name}:{read[1:]}")
             else:
                 yield reader, f"column/{source}.{read}"
 
 
 def _member(member: ServiceMember) -> str:
     if isinstance(member, str):
-        return _named(member)
-    return _named(member.view.name if isinstance(member, ViewRole) else member.name)
+        return _feature_node(member)
+    return _feature_node(member.view.name if isinstance(member, ViewRole) else member.name)
 
 
-def _named(address: str) -> str:
+def _feature_node(address: str) -> str:
     """The lineage name of ``view``, ``view:feature`` or ``view@fingerprint:feature``."""
     view, _, feature = address.partition(":")
     return f"feature/{view.partition('@')[0]}:{feature or '*'}"

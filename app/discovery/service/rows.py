@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.feature_text import written
+from tondo.app.catalog.feature_text import format_feature
 from tondo.app.discovery.results import ListedFeature
 from tondo.app.errors import TondoError
 from tondo.features.definitions.library import Library
@@ -29,7 +29,7 @@ def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFea
             "entity": feature_view.entity.name if feature_view else REQUEST,
             "source": feature_view.source.name if feature_view else REQUEST,
             "owner": view.owner,
-            "expression": written(feature),
+            "expression": format_feature(feature),
             "columns": columns_of(view, feature),
             "window": feature.window if isinstance(feature, Aggregation) else None,
             "hop": _hop(feature_view, feature) if feature_view else None,

@@ -8,13 +8,13 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from tondo.app.catalog.definitions import definitions_in, views_in
-from tondo.app.catalog.dependents import needs_of
+from tondo.app.catalog.dependents import dependencies_of
 from tondo.app.catalog.deployment_status import progress_of
-from tondo.app.catalog.resources import Resource, of_definition
+from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.catalog.store import Catalog
-from tondo.app.discovery.policy.words import SearchText, meant
+from tondo.app.discovery.policy.words import SearchQuery, correct_spelling
 from tondo.app.discovery.results import DependentDeployment, FeatureMatches
-from tondo.app.discovery.service.index import FeatureIndex, Filters
+from tondo.app.discovery.service.index import FeatureFilters, FeatureIndex
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
 from tondo.features.values.naming import did_you_mean
@@ -41,7 +41,7 @@ def applied_features(platform: Platform) -> Iterator[Discovery]:
     with platform.catalog() as catalog, closing(FeatureIndex(index_path)) as index:
 
         def load(addresses: Collection[str]) -> tuple[Sequence[Resource], Library]:
-            resources = _with_needs(catalog, addresses)
+            resources = _load_with_dependencies(catalog, addresses)
             library = Library()
             library.remember(*views_in(catalog.replaced("FeatureView")))
             library.add(*definitions_in(resources.values()))
@@ -59,24 +59,28 @@ def applied_features(platform: Platform) -> Iterator[Discovery]:
 
 
 @contextmanager
-def features_in(library: Library) -> Iterator[Discovery]:
+def index_library(library: Library) -> Iterator[Discovery]:
     """Builds an in-memory index of a library's definitions, without applying them."""
-    resources = {r.address: r for r in map(of_definition, library.definitions())}
+    resources = {r.address: r for r in map(resource_from_definition, library.definitions())}
     with closing(FeatureIndex(None)) as index:
         stamps = dict.fromkeys(resources, "given")
         index.refresh(stamps, lambda addresses: ([resources[a] for a in addresses], library))
         yield Discovery(index, lambda _: library, lambda _: [])
 
 
-def search_in(
-    discovery: Discovery, text: str, filters: Filters, limit: int | None = None, offset: int = 0
+def search_index(
+    discovery: Discovery,
+    text: str,
+    filters: FeatureFilters,
+    limit: int | None = None,
+    offset: int = 0,
 ) -> FeatureMatches:
     """Returns the matching features, best match first, and the total count.
 
     If nothing matches, ``meant`` suggests a corrected query, or ``remarks`` lists the unknown
     filter values.
     """
-    index, search = discovery.index, SearchText(text)
+    index, search = discovery.index, SearchQuery(text)
     page = index.page(filters, limit, offset, search if text else None)
     result: FeatureMatches = {
         "features": page.rows,
@@ -86,7 +90,10 @@ def search_in(
     }
     if page.total:
         return result
-    if text and (suggestion := meant(search, index.holds, index.known_words)) is not None:
+    if (
+        text
+        and (suggestion := correct_spelling(search, index.holds, index.known_words)) is not None
+    ):
         return {**result, "meant": suggestion.text}
     for name, value in filters.chosen().items():
         if name != "deprecated" and value not in (values := index.values_of(name)):
@@ -95,7 +102,7 @@ def search_in(
     return result
 
 
-def _with_needs(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Resource]:
+def _load_with_dependencies(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Resource]:
     """The resources, with the views that their services and request views read."""
     resources, pending = dict[str, Resource](), list(addresses)
     while pending:
@@ -104,7 +111,7 @@ def _with_needs(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Re
         if stored is not None:
             resources[address] = stored.resource
             if stored.resource.kind in ("FeatureService", "RequestView"):
-                pending += needs_of(stored.resource)
+                pending += dependencies_of(stored.resource)
     return resources
 
 

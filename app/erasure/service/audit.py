@@ -6,19 +6,26 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from tondo.app.installation.audit_log.entries import outcome_of
-from tondo.app.installation.audit_log.record import PLATFORM, is_recorded, mark_recorded, on_record
+from tondo.app.installation.audit_log.record import (
+    PLATFORM,
+    audit_attempt,
+    is_recorded,
+    mark_recorded,
+)
 from tondo.app.installation.compose import Platform
 
 
 def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = "") -> None:
     """Writes an attempt's outcome to the audit log, and only warns if the write fails."""
     if platform.home.root.exists():
-        with on_record(platform, PLATFORM, "erasure", "erase", entity, required=False) as attempt:
+        with audit_attempt(
+            platform, PLATFORM, "erasure", "erase", entity, required=False
+        ) as attempt:
             attempt.outcome, attempt.reason = outcome, reason
 
 
 @contextmanager
-def failures_recorded(platform: Platform, entity: str = "") -> Iterator[None]:
+def audit_failures(platform: Platform, entity: str = "") -> Iterator[None]:
     """Audits an error from the block once, by type only: its message may contain the key."""
     try:
         yield

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from tondo.app.data.service.origins import Origin, origins_in, projects_that_made
-from tondo.app.erasure.service.lineage import Answers, Lineage
+from tondo.app.data.service.origins import Origin, creator_projects, read_origins
+from tondo.app.erasure.service.lineage import KeyOwnership, Lineage
 from tondo.app.installation.compose import Platform
 from tondo.features.offline.training_set import SPINE, schema_of
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -25,7 +25,7 @@ _JOINED_LABEL = "label"
 
 
 @dataclass(frozen=True, slots=True)
-class Copy:
+class CopiedData:
     """The data that a training set or run copied from tables.
 
     Attributes:
@@ -36,27 +36,27 @@ class Copy:
     """
 
     origins: tuple[Origin, ...]
-    answers: Answers
+    answers: KeyOwnership
     families: frozenset[str]
     projects: frozenset[str]
 
 
-class Copies:
+class CopyTracer:
     """Traces training sets and runs back to the tables they copied from."""
 
     def __init__(self, platform: Platform, lineage: Lineage) -> None:
         self._platform, self._lineage = platform, lineage
 
-    def of_set(self, folder: Path) -> Copy:
+    def of_set(self, folder: Path) -> CopiedData:
         """The data that a training set copied from tables."""
-        origins = origins_in(folder)
+        origins = read_origins(folder)
         families = {version.family for version in self._versions.get(folder.name, ())}
-        guessed = {} if origins else self._guessed(folder / SPINE)
-        return self._copy(origins, families, projects_that_made(folder), guessed)
+        guessed = {} if origins else self._guess_key_columns(folder / SPINE)
+        return self._copy(origins, families, creator_projects(folder), guessed)
 
-    def of_run(self, folder: Path) -> Copy:
+    def of_run(self, folder: Path) -> CopiedData:
         """Describes the label data copied by a run that trained on served features."""
-        origins, served = origins_in(folder), folder / SERVED
+        origins, served = read_origins(folder), folder / SERVED
         if not origins and served.exists():  # written by an earlier release
             columns = {name: name for name in schema_of(served).names}
             origins = [
@@ -72,19 +72,19 @@ class Copies:
         origins: Sequence[Origin],
         families: Iterable[str],
         projects: Iterable[str],
-        guessed: Answers,
-    ) -> Copy:
+        guessed: KeyOwnership,
+    ) -> CopiedData:
         lineage, inventory = self._lineage, self._lineage.inventory
         families = frozenset({*families, *(origin.family for origin in origins)} - {""})
-        owners = frozenset(map(inventory.present_name, projects))
-        return Copy(
+        owners = frozenset(map(inventory.current_name, projects))
+        return CopiedData(
             tuple(origin for origin in origins if lineage.has_entity(origin.table)),
             guessed | lineage.copied(origins),
             families,
             owners.union(*map(inventory.model_projects, families)),
         )
 
-    def _guessed(self, spine: Path) -> Answers:
+    def _guess_key_columns(self, spine: Path) -> KeyOwnership:
         """Marks possible key columns as undecided, for a training set with no recorded origin.
 
         A spine may come from any table that has all its columns, and a label from any table that

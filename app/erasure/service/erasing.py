@@ -9,34 +9,34 @@ from tondo.app.cluster.service import up
 from tondo.app.cluster.service.starting import serve_all
 from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service import job
-from tondo.app.erasure.service.audit import failures_recorded, record_attempt
+from tondo.app.erasure.service.audit import audit_failures, record_attempt
 from tondo.app.erasure.service.proof import write_proof
 from tondo.app.erasure.service.scope import Scope, scope_of
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 
 def erase(
     platform: Platform,
     library: Library,
     subject: Subject,
-    report: Advance,
+    report: ProgressCallback,
     *,
     across_projects: bool = False,
     include: Collection[str] = (),
     exclude: Collection[str] = (),
 ) -> ErasureResult:
     """Erases an entity without interrupting predictions. See ``job.erase`` for details."""
-    with failures_recorded(platform, subject.entity.name):
+    with audit_failures(platform, subject.entity.name):
         scope = scope_of(platform, library, subject, include, exclude)
         scope.check(across_projects)
         return _erase(scope, report)
 
 
-def _erase(scope: Scope, report: Advance) -> ErasureResult:
+def _erase(scope: Scope, report: ProgressCallback) -> ErasureResult:
     platform = scope.platform
     proofs: list[ErasureResult] = []
 
@@ -44,7 +44,7 @@ def _erase(scope: Scope, report: Advance) -> ErasureResult:
         proofs.append(job.clean(scope, report, forget))
 
     if platform.cluster() is None:
-        with up.locked(platform, "tondo features erase"):
+        with up.lifecycle_lock(platform, "tondo features erase"):
             job.begin(scope)
             clean()
     else:

@@ -22,7 +22,7 @@ _RETURN_VALUES = ("first", "last", "min", "max", "top_k")
 _STORE_VALUES = (*_RETURN_VALUES, "histogram", "distinct")
 
 
-def in_plan(lineage: Lineage, plan: ServicePlan) -> KeyValues:
+def plan_key_features(lineage: Lineage, plan: ServicePlan) -> KeyValues:
     """Returns the plan's output columns that may contain the key."""
     roles = ((part.role, part.view) for part in plan.views)
     return _outputs(lineage, roles, [part.view for part in plan.requests])
@@ -48,10 +48,10 @@ def in_inputs(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) ->
     return in_model(lineage, family) | values
 
 
-def in_cells(lineage: Lineage, view: FeatureView) -> set[str]:
+def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
     """Returns the source columns that carry the key into other entities' online cells."""
     stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))
-    return {*stored}.intersection(_in_source(lineage, view.source)) - {*view.entity.keys}
+    return {*stored}.intersection(_source_key_columns(lineage, view.source)) - {*view.entity.keys}
 
 
 def _stored_columns(aggregation: Aggregation) -> list[str]:
@@ -60,7 +60,7 @@ def _stored_columns(aggregation: Aggregation) -> list[str]:
     return [*values, *([] if group is None else [group])]
 
 
-def _in_source(lineage: Lineage, source: Source) -> KeyValues:
+def _source_key_columns(lineage: Lineage, source: Source) -> KeyValues:
     # One part of a composite key does not identify the entity.
     key_columns = {
         columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1
@@ -71,8 +71,8 @@ def _in_source(lineage: Lineage, source: Source) -> KeyValues:
     )
 
 
-def _in_view(lineage: Lineage, view: FeatureView) -> KeyValues:
-    columns, features = _in_source(lineage, view.source), KeyValues()
+def _view_key_features(lineage: Lineage, view: FeatureView) -> KeyValues:
+    columns, features = _source_key_columns(lineage, view.source), KeyValues()
     for name, aggregation in view.aggregations.items():
         if (
             aggregation.kind in _RETURN_VALUES
@@ -94,7 +94,7 @@ def _outputs(
     refs = {
         f"{role}:{name}": is_number
         for role, view in roles
-        for name, is_number in _in_view(lineage, view).items()
+        for name, is_number in _view_key_features(lineage, view).items()
     }
     for _ in requests if refs else ():  # request views can read each other, in any order
         for view in requests:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import glob
 import shlex
 
-from tondo.app.erasure.service.proof import key_hash, proof_of
+from tondo.app.erasure.service.proof import key_hash, latest_proof
 from tondo.app.installation.home import Home
 from tondo.features.definitions.subject import Subject
 
@@ -17,7 +17,7 @@ def former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:
     for folder in sorted(root.parent.glob(f"{name}.before-*/")):
         proofs, proof = Home(folder).erasures, None
         if (proofs / "salt").exists():
-            proof = proof_of(proofs, key_hash(proofs, subject))
+            proof = latest_proof(proofs, key_hash(proofs, subject))
         if proof is not None and proof["state"] == "done":
             erased.append(f"{folder}, a former home: any data written after {proof['at']}")
         else:

@@ -8,13 +8,13 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.data.service.origins import Origin, marked_origins
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.runs.service.request import family_of
-from tondo.features.definitions.fingerprint import is_meaning
+from tondo.features.definitions.fingerprint import matches_fingerprint
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Entity, Source
@@ -37,7 +37,7 @@ _KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Projec
 
 
 @dataclass(frozen=True, slots=True)
-class Owned(Generic[T]):
+class OwnedVersion(Generic[T]):
     """One version of a definition or resource; it is not current if it was replaced or deleted."""
 
     item: T
@@ -53,7 +53,7 @@ class EntityId(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Use:
+class ViewUse:
     """A project's use of a view, with the ``columns`` that supply the entity's keys."""
 
     view: FeatureView
@@ -75,15 +75,15 @@ class BatchTable:
 class Inventory:
     """All versions of all definitions, by stored name, the current ones last."""
 
-    def __init__(self, current: Sequence[Stored], former: Iterable[Resource]) -> None:
-        self.entities = defaultdict[str, list[Owned[Entity]]](list)
-        self.sources = defaultdict[str, list[Owned[Source]]](list)
-        self.views = defaultdict[str, list[Owned[FeatureView]]](list)
-        self.services = defaultdict[str, list[Owned[FeatureService]]](list)
-        self.monitors = defaultdict[str, list[Owned[Resource]]](list)
-        self.models = defaultdict[str, list[Owned[Resource]]](list)
+    def __init__(self, current: Sequence[StoredResource], former: Iterable[Resource]) -> None:
+        self.entities = defaultdict[str, list[OwnedVersion[Entity]]](list)
+        self.sources = defaultdict[str, list[OwnedVersion[Source]]](list)
+        self.views = defaultdict[str, list[OwnedVersion[FeatureView]]](list)
+        self.services = defaultdict[str, list[OwnedVersion[FeatureService]]](list)
+        self.monitors = defaultdict[str, list[OwnedVersion[Resource]]](list)
+        self.models = defaultdict[str, list[OwnedVersion[Resource]]](list)
         """Model families and chains, by the name under which their predictions are logged."""
-        self.requests = defaultdict[str, list[Owned[RequestView]]](list)
+        self.requests = defaultdict[str, list[OwnedVersion[RequestView]]](list)
         self.batches: dict[str, BatchTable] = {}
         self._families = defaultdict[str, set[str]](set)
         self._runs: dict[str, Resource] = {}
@@ -108,9 +108,9 @@ class Inventory:
             is_applied = bool(versions) and versions[-1].is_current
             if not (is_applied and versions[-1].item == definition):
                 owner = versions[-1].project if is_applied else project
-                versions.append(Owned(definition, owner, is_current=True))
+                versions.append(OwnedVersion(definition, owner, is_current=True))
 
-    def present_name(self, project: str) -> str:
+    def current_name(self, project: str) -> str:
         """Returns a project's current name, following renames."""
         return self._renamed.get(project, project)
 
@@ -119,25 +119,25 @@ class Inventory:
         versions = self.entities.get(entity.name, ())
         return not any(each.is_current and each.project == entity.project for each in versions)
 
-    def view_use(self, view: Owned[FeatureView]) -> Use:
-        """Returns the ``Use`` for a view reading its own source."""
+    def view_use(self, view: OwnedVersion[FeatureView]) -> ViewUse:
+        """Returns the ``ViewUse`` for a view reading its own source."""
         keys = view.item.entity.keys
-        return Use(view.item, self._entity_of(view), keys, view.project, view.is_current)
+        return ViewUse(view.item, self._entity_of(view), keys, view.project, view.is_current)
 
-    def join_uses(self, source: Owned[Source]) -> list[Use]:
+    def join_uses(self, source: OwnedVersion[Source]) -> list[ViewUse]:
         """The views that a source is joined with."""
         return [self._use(join.view, join.key_columns, source) for join in source.item.joined_views]
 
-    def service_uses(self, name: str) -> list[Use]:
+    def service_uses(self, name: str) -> list[ViewUse]:
         """Returns the views that any version of a service reads."""
-        uses: list[Use] = []
+        uses: list[ViewUse] = []
         for service in self.services.get(name, ()):
             roles = {each.role for each in service.item.views if isinstance(each, ViewRole)}
             for member in service.item.views:
-                uses += (self._use(*read, service) for read in self._read_by(member, roles))
+                uses += (self._use(*read, service) for read in self._member_views(member, roles))
         return uses
 
-    def model_uses(self, name: str) -> list[Use]:
+    def model_uses(self, name: str) -> list[ViewUse]:
         """Returns the views that any version of a model family or chain reads."""
         return [
             replace(use, project=model.project, is_current=use.is_current and model.is_current)
@@ -146,10 +146,10 @@ class Inventory:
             for use in self.service_uses(service)
         ]
 
-    def plan_uses(self, plan: ServicePlan) -> list[Use]:
+    def plan_uses(self, plan: ServicePlan) -> list[ViewUse]:
         """Returns the views a compiled plan reads, each attributed to the view's project."""
         return [
-            replace(self.view_use(self._owned(part.view)), columns=part.key_columns)
+            replace(self.view_use(self._resolve_owner(part.view)), columns=part.key_columns)
             for part in plan.views
         ]
 
@@ -162,7 +162,7 @@ class Inventory:
         if services := self.services.get(plan.name):
             return frozenset({services[-1].project})
         views = (part.view for part in plan.views if self.views.get(part.view.name))
-        return frozenset(self._owned(view).project for view in views)
+        return frozenset(self._resolve_owner(view).project for view in views)
 
     def run_of(self, run_id: str) -> tuple[str, frozenset[str]]:
         """The model family of a training run, and its project if that is known."""
@@ -171,19 +171,21 @@ class Inventory:
         project = "" if run is None else self._project(run)
         return family, frozenset({project}) if project else self.model_projects(family)
 
-    def view_versions(self, view_id: str) -> list[Owned[FeatureView]]:
+    def view_versions(self, view_id: str) -> list[OwnedVersion[FeatureView]]:
         """Returns the versions matching ``name@fingerprint``, or all versions if none match."""
         name, _, fingerprint = view_id.partition("@")
         versions = self.views.get(name, [])
-        return [each for each in versions if is_meaning(each.item, fingerprint)] or versions
+        return [
+            each for each in versions if matches_fingerprint(each.item, fingerprint)
+        ] or versions
 
     def _project(self, resource: Resource) -> str:
-        return self.present_name(resource.name if resource.kind == "Project" else resource.project)
+        return self.current_name(resource.name if resource.kind == "Project" else resource.project)
 
     def _add(self, resource: Resource, project: str, is_current: bool) -> None:
-        spec, owned = resource.spec, Owned(resource, project, is_current)
+        spec, owned = resource.spec, OwnedVersion(resource, project, is_current)
         if (definition := resource.definition) is not None:
-            self._versions(definition).append(Owned(definition, project, is_current))
+            self._versions(definition).append(OwnedVersion(definition, project, is_current))
         elif resource.kind in ("Chain", "ModelFamily"):
             self.models[spec.get("model") or resource.name].append(owned)
         elif resource.kind == "Deployment":
@@ -193,7 +195,7 @@ class Inventory:
         elif resource.kind == "Run":
             self._runs[resource.name] = resource
 
-    def _versions(self, definition: Definition) -> list[Owned[Any]]:
+    def _versions(self, definition: Definition) -> list[OwnedVersion[Any]]:
         by_kind: dict[type, dict[str, Any]] = {
             Entity: self.entities,
             Source: self.sources,
@@ -201,30 +203,32 @@ class Inventory:
             RequestView: self.requests,
             FeatureService: self.services,
         }
-        versions: list[Owned[Any]] = by_kind[type(definition)][definition.name]
+        versions: list[OwnedVersion[Any]] = by_kind[type(definition)][definition.name]
         return versions
 
-    def _entity_of(self, view: Owned[FeatureView]) -> EntityId:
+    def _entity_of(self, view: OwnedVersion[FeatureView]) -> EntityId:
         name = view.item.entity.name
         owners = [each.project for each in self.entities.get(name, ())]
         is_own = not owners or (not view.is_current and view.project in owners)
         return EntityId(name, view.project if is_own else owners[-1])
 
-    def _owned(self, view: FeatureView, reader: str | None = None) -> Owned[FeatureView]:
+    def _resolve_owner(
+        self, view: FeatureView, reader: str | None = None
+    ) -> OwnedVersion[FeatureView]:
         """A view that a definition or plan contains, with the project that defined it."""
         versions = self.views.get(view.name, [])
         matches = [each for each in versions if each.item == view] or versions
         if not matches:
-            return Owned(view, self.only_project or "", is_current=True)
+            return OwnedVersion(view, self.only_project or "", is_current=True)
         reader_versions = [each for each in matches if each.project == reader]
         return replace((reader_versions or matches)[-1], item=view)
 
-    def _use(self, view: FeatureView, columns: Columns, reader: Owned[Any]) -> Use:
+    def _use(self, view: FeatureView, columns: Columns, reader: OwnedVersion[Any]) -> ViewUse:
         former_reader = None if reader.is_current else reader.project
-        entity = self._entity_of(self._owned(view, former_reader))
-        return Use(view, entity, columns, reader.project, reader.is_current)
+        entity = self._entity_of(self._resolve_owner(view, former_reader))
+        return ViewUse(view, entity, columns, reader.project, reader.is_current)
 
-    def _read_by(
+    def _member_views(
         self, member: ServiceMember, seen: set[str]
     ) -> Iterator[tuple[FeatureView, Columns]]:
         """The views behind a member of a service, except those with a name in ``seen``."""
@@ -235,13 +239,13 @@ class Inventory:
         elif isinstance(member, RequestView):
             reads = (read for expr in member.features.values() for read in read_features(expr))
             for read in (read for read in reads if ":" in read):
-                yield from self._read_by(read, seen)
+                yield from self._member_views(read, seen)
         elif (address := member.partition(":")[0]) not in seen:
             name, is_pinned, _ = address.partition("@")
             views = self.view_versions(address) if is_pinned else self.views.get(name, [])[-1:]
             yield from ((each.item, each.item.entity.keys) for each in views)
             for request in self.requests.get(name, ()):
-                yield from self._read_by(request.item, seen | {address})
+                yield from self._member_views(request.item, seen | {address})
 
     def _services_of(self, model: Resource) -> set[str]:
         if model.kind == "ModelFamily":

@@ -24,29 +24,29 @@ from tondo.app.erasure.results import (
     UnfinishedErasure,
 )
 from tondo.app.erasure.service import places
-from tondo.app.erasure.service.audit import failures_recorded
+from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.former_homes import former_homes
 from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
 from tondo.app.erasure.service.places import Place
-from tondo.app.erasure.service.proof import key_hash, proof_of, write_proof
+from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
 from tondo.app.erasure.service.scope import Scope, scope_of
-from tondo.app.erasure.service.search import SHORTEST, Needles, search
+from tondo.app.erasure.service.search import MIN_NEEDLE_BYTES, Needles, search
 from tondo.app.erasure.service.sent_projects import sent_files_with_key
 from tondo.app.erasure.service.spared import spared_paths
-from tondo.app.erasure.service.survey import Survey, longer_keys, rows_outside, surveyed
+from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
 from tondo.app.errors import BadInput
 from tondo.app.installation.audit_log.entries import FAILED
-from tondo.app.installation.audit_log.record import PLATFORM, on_record
+from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
 from tondo.features.system.clock import Clock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 
-_OUTSIDE = (
+_OUT_OF_SCOPE = (
     "external copies, such as backups, exports and ingested files: unknown to Tondo",
     "disk blocks of removed files: not overwritten until the file system reuses them",
     "models: their weights still reflect the erased rows; packages and runs hold rows of "
@@ -54,7 +54,7 @@ _OUTSIDE = (
     "features of other entities that include the erased events: unchanged until their views are "
     "materialized again",
 )
-_UPLOAD = (
+_UPLOAD_HINT = (
     ". The control API received or created this file, possibly for another project, and deletes "
     "it after a day. Wait until then or remove it, then erase again"
 )
@@ -82,7 +82,7 @@ def erase(
     platform: Platform,
     library: Library,
     subject: Subject,
-    advance: Advance,
+    advance: ProgressCallback,
     *,
     across_projects: bool = False,
     include: Collection[str] = (),
@@ -93,7 +93,7 @@ def erase(
     Raises Conflict, before anything changes, if that affects several projects and
     ``across_projects`` is False. See ``scope_of`` for ``include`` and ``exclude``, and ``clean``.
     """
-    with failures_recorded(platform, subject.entity.name):
+    with audit_failures(platform, subject.entity.name):
         scope = scope_of(platform, library, subject, include, exclude)
         scope.check(across_projects)
         begin(scope)
@@ -120,7 +120,7 @@ def finish(scope: Scope, proof: ErasureResult) -> None:
 
 
 def clean(
-    scope: Scope, advance: Advance, forget: Callable[[], None] | None = None
+    scope: Scope, advance: ProgressCallback, forget: Callable[[], None] | None = None
 ) -> ErasureResult:
     """Cleans every location in a scope, then writes and returns the proof.
 
@@ -131,9 +131,9 @@ def clean(
     """
     previous, pending = _proofs(scope)
     entry = PLATFORM, pending["erasure"], "erase", scope.subject.entity.name
-    with on_record(scope.platform, *entry, is_sensitive=True) as attempt:
+    with audit_attempt(scope.platform, *entry, is_sensitive=True) as attempt:
         header: ErasureHeader = pending
-        proof: ErasureProof = {**header, **_erased(scope, advance, forget)}
+        proof: ErasureProof = {**header, **_erase_and_verify(scope, advance, forget)}
         nothing_to_do = not proof["rows"] and proof["complete"]
         if previous is not None and previous["state"] == "done" and nothing_to_do:
             return {**previous, "nothingToDo": True}
@@ -143,30 +143,32 @@ def clean(
     return {**proof, "nothingToDo": nothing_to_do}
 
 
-def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -> ErasureFindings:
+def _erase_and_verify(
+    scope: Scope, advance: ProgressCallback, forget: Callable[[], None] | None
+) -> ErasureFindings:
     """Cleans every location, verifies the result, and returns the findings for the proof."""
-    first_pass, initial_survey = _cleaned(scope, advance)
+    first_pass, initial_survey = _run_cleaning_pass(scope, advance)
     if forget is not None:
         forget()
-        first_pass += [result for result in _cleaned(scope, advance)[0] if result.rows]
-    second_pass, survey = _cleaned(scope, advance)
+        first_pass += [result for result in _run_cleaning_pass(scope, advance)[0] if result.rows]
+    second_pass, survey = _run_cleaning_pass(scope, advance)
     undecided = survey.undecided
     uploaded_files = list(sent_files_with_key(scope))
-    searched, leftovers = _searched(scope, advance, uploaded_files)
+    searched, leftovers = _search_home(scope, advance, uploaded_files)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
     leftovers = [
         *(
             f"{address} has {rows.num_rows:,} matching rows but is read-only: delete them at the "
             "source, then erase again"
-            for address, rows in rows_outside(scope, undecided)
+            for address, rows in external_rows(scope, undecided)
         ),
         *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in second_pass if p.rows),
-        *map(_undecided_text, sorted(undecided)),
+        *map(_undecided_message, sorted(undecided)),
         *survey.unread,
         *places.joined_values(initial_survey),
         *packages_with_key(scope),
         *(
-            f"{_masked(path, scope.subject)} was sent with a project for training, and may have "
+            f"{_mask_key(path, scope.subject)} was sent with a project for training, and may have "
             "rows of the entity: remove the file or those rows, then erase again"
             for path in uploaded_files
         ),
@@ -177,7 +179,7 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         "state": "incomplete" if leftovers else "done",
         "complete": not leftovers,
         "rows": sum(result.rows for result in first_pass),
-        "places": [_place_data(result) for result in first_pass],
+        "places": [_serialize_result(result) for result in first_pass],
         "lookedAgain": {
             "places": len(second_pass),
             "rows": sum(result.rows for result in second_pass),
@@ -186,13 +188,13 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         "left": leftovers,
         "undecided": sorted(undecided),
         "related": scope.related(),
-        "outside": list(_OUTSIDE),
+        "outside": list(_OUT_OF_SCOPE),
         "remains": [*places.remains(scope), *erased_copies],
         "materializeAgain": places.views_to_materialize(first_pass),
     }
 
 
-def _place_data(result: Place) -> ErasedPlace:
+def _serialize_result(result: Place) -> ErasedPlace:
     return {
         "kind": result.kind,
         "name": result.name,
@@ -204,7 +206,7 @@ def _place_data(result: Place) -> ErasedPlace:
     }
 
 
-def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
+def _run_cleaning_pass(scope: Scope, advance: ProgressCallback) -> tuple[list[Place], Survey]:
     """Runs one cleaning pass and returns its results and the survey it was based on.
 
     Tables and logs come last, because derived data is found through them. An interrupted run
@@ -219,27 +221,27 @@ def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
         ("online store", places.online),
         ("outage snapshots", places.outage),
         ("shared cache", places.shared_cache),
-        ("exchange", places.exchanged),
+        ("exchange", places.exchange_files),
         ("checkpoints", places.checkpoints),
         ("copy of the home", places.standby),
         ("lake tables", places.tables),
         ("event logs", places.logs),
     ]
     advance("looking", 0, len(steps) + 1)
-    survey, results = surveyed(scope), list[Place]()
+    survey, results = survey_scope(scope), list[Place]()
     for number, (title, step) in enumerate(steps, 1):
         advance(title, number, len(steps) + 1)
         results += step(survey)
     return results, survey
 
 
-def _masked(path: Path, subject: Subject) -> Path:
+def _mask_key(path: Path, subject: Subject) -> Path:
     """Masks the key in path segments such as ``card=c7``, since the proof must not contain it."""
     values = "|".join(re.escape(str(value)) for value in subject.values)
     return Path(*(re.sub(f"(^|=)({values})($|\\.)", r"\1<key>\3", part) for part in path.parts))
 
 
-def _undecided_text(location: str) -> str:
+def _undecided_message(location: str) -> str:
     name = shlex.quote(location)
     return (
         f"{location} has the key, but its rows may belong to another entity: erase again with "
@@ -247,13 +249,16 @@ def _undecided_text(location: str) -> str:
     )
 
 
-def _searched(
-    scope: Scope, advance: Advance, reported_paths: Collection[Path]
+def _search_home(
+    scope: Scope, advance: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
     """Searches the home for the key, and returns a summary and any unreported leftovers."""
     needles = Needles.of(scope.subject.values, scope.subject.key)
     if not needles:
-        reason = f"the key has no string of {SHORTEST} bytes or more, so it could match by chance"
+        reason = (
+            f"the key has no string of {MIN_NEEDLE_BYTES} bytes or more, so it could "
+            "match by chance"
+        )
         return {"done": False, "why": reason}, []
     root, excluded = scope.platform.home.root, {*spared_paths(scope), *reported_paths}
     result = search(root, needles, partial(advance, "search"), excluded)
@@ -261,7 +266,8 @@ def _searched(
         result = search(root, replace(needles, longer=longer), partial(advance, "search"), excluded)
     uploads = scope.platform.home.work.relative_to(root)
     leftovers = [
-        f"{name}: still contains the key{_UPLOAD if Path(name).is_relative_to(uploads) else ''}"
+        f"{name}: still contains the "
+        f"key{_UPLOAD_HINT if Path(name).is_relative_to(uploads) else ''}"
         for name in result.found
     ]
     leftovers += [
@@ -283,18 +289,18 @@ def _proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """Returns the key's latest proof, if any, and the proof to work on (resumed or new)."""
     folder = scope.platform.home.erasures
     hashed = key_hash(folder, scope.subject)
-    previous = proof_of(folder, hashed)
+    previous = latest_proof(folder, hashed)
     is_open = previous is not None and previous["state"] != "done"
     pending = (
         previous.copy()
         if previous is not None and is_open
-        else _begun(scope.platform.clock, scope.subject, hashed)
+        else _new_proof(scope.platform.clock, scope.subject, hashed)
     )
     pending["projects"] = [project for project in scope.projects if project]
     return previous, pending
 
 
-def _begun(clock: Clock, subject: Subject, hashed: str) -> UnfinishedErasure:
+def _new_proof(clock: Clock, subject: Subject, hashed: str) -> UnfinishedErasure:
     now = clock.now()
     moment = datetime.fromtimestamp(now / 1e6, UTC)
     return {

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.data.service.origins import Origin
-from tondo.app.erasure.service.survey import Survey, fullest
+from tondo.app.erasure.service.survey import Survey, covering_snapshots
 from tondo.features.definitions.subject import is_among, is_compound
 from tondo.features.offline.training_set import schema_of
 
@@ -31,7 +31,7 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Itera
             continue
         stored = lake.describe(origin.table).schema
         subject = survey.scope.subject.within(survey.scope.lineage.table(origin.table).erased)
-        keys = set(chain(*subject.ways(stored)))
+        keys = set(chain(*subject.keys_by_columns(stored)))
         fields = [
             field
             for field in schema
@@ -42,7 +42,7 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Itera
         names = [field.name for field in fields]
         if not names or keys.issubset(names):
             continue
-        for snapshot in fullest(lake.history(origin.table).snapshots):
+        for snapshot in covering_snapshots(lake.history(origin.table).snapshots):
             rows = lake.scan(origin.table, columns=[*keys.union(names)], snapshot=snapshot)
             mask, rows = subject.rows_of(rows), rows.select(names)
             entity_rows, others = rows.filter(mask), rows.filter(pc.invert(mask))

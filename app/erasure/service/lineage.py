@@ -15,17 +15,24 @@ from dataclasses import dataclass, replace
 from itertools import chain, product
 
 from tondo.app.data.service.origins import Origin
-from tondo.app.erasure.service.inventory import BatchTable, Columns, EntityId, Inventory, Owned, Use
+from tondo.app.erasure.service.inventory import (
+    BatchTable,
+    Columns,
+    EntityId,
+    Inventory,
+    OwnedVersion,
+    ViewUse,
+)
 from tondo.features.definitions.sources import DEAD_LETTERS, Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.values.dtypes import DType
 
-Answers = dict[Columns, bool | None]
+KeyOwnership = dict[Columns, bool | None]
 """Whether columns hold the entity's keys; None if that is not known."""
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class KeyVerdict:
     """Classifies a location's key columns as the entity's, another entity's, or undecided.
 
     ``projects`` are the location's owners, and empty if the owner is unknown.
@@ -55,9 +62,9 @@ class Lineage:
         self.inventory, self._entity, self._choices = inventory, entity, choices
         self.project = inventory.entities[entity.name][-1].project
         """The project of the entity."""
-        self.sources = defaultdict[str, list[Owned[Source]]](list)
+        self.sources = defaultdict[str, list[OwnedVersion[Source]]](list)
         """All versions of all sources, by table."""
-        self._table_uses = defaultdict[str, list[Use]](list)
+        self._table_uses = defaultdict[str, list[ViewUse]](list)
         for source in chain(*inventory.sources.values()):
             self.sources[source.item.table].append(source)
             self._table_uses[source.item.table] += inventory.join_uses(source)
@@ -73,11 +80,11 @@ class Lineage:
         """Other entities that are looked up by the same column as this one somewhere."""
         self._link(readers)
         self._parts = self._find_parts(readers)
-        self._tables: dict[str, Verdict] = {}
+        self._tables: dict[str, KeyVerdict] = {}
         self._names: dict[str, dict[Columns, bool]] = {}
-        self._follow()
+        self._classify_tables()
 
-    def table(self, name: str) -> Verdict:
+    def table(self, name: str) -> KeyVerdict:
         """Returns a table's verdict. Dead letters use the verdict of their source table."""
         name = name.removesuffix(DEAD_LETTERS)
         return self._tables.get(name) or self.decide(name, (), frozenset())
@@ -97,9 +104,9 @@ class Lineage:
         """Whether a table can have rows of the entity."""
         return bool(table) and self.has_column(table, self.table(table).erased)
 
-    def copied(self, origins: Iterable[Origin]) -> Answers:
+    def copied(self, origins: Iterable[Origin]) -> KeyOwnership:
         """Returns whether each column copied from ``origins`` holds the entity's keys."""
-        answers: Answers = {}
+        answers: KeyOwnership = {}
         verdicts = [(origin, self.table(origin.table)) for origin in origins if origin.table]
         # Where origins disagree, the later answer wins.
         for answer, kind in ((False, "foreign"), (None, "undecided"), (True, "erased")):
@@ -117,7 +124,7 @@ class Lineage:
 
     def keys_in(self, view: FeatureView) -> tuple[Columns, ...]:
         """The key columns of a view's entity that hold the keys of this entity."""
-        return self._known(view).erased
+        return self._view_verdict(view).erased
 
     def projects(self) -> set[str]:
         """The projects whose definitions store the entity's keys or read its rows, or once did."""
@@ -128,41 +135,43 @@ class Lineage:
     def decide(
         self,
         place: str,
-        uses: Sequence[Use],
+        uses: Sequence[ViewUse],
         projects: frozenset[str],
         types: Mapping[str, DType] | None = None,
-        copied: Answers | None = None,
-    ) -> Verdict:
+        copied: KeyOwnership | None = None,
+    ) -> KeyVerdict:
         """Returns the verdict for a location owned by ``projects`` and read by ``uses``.
 
         ``copied`` classifies the columns that the location copied from tables.
         """
-        answers = self._answers(uses, projects, types or {}, copied or {})
+        answers = self._classify_columns(uses, projects, types or {}, copied or {})
         return self._verdict(place, projects, answers)
 
     def decide_compiled(
         self,
         location: str,
-        uses: Sequence[Use],
+        uses: Sequence[ViewUse],
         projects: frozenset[str],
-        copied: Answers | None = None,
-    ) -> Verdict:
+        copied: KeyOwnership | None = None,
+    ) -> KeyVerdict:
         """Like ``decide``, for rows produced by one compiled plan of any age."""
         current = [replace(use, is_current=True) for use in uses]
         return self.decide(location, current, projects, copied=copied)
 
-    def _answers(
+    def _classify_columns(
         self,
-        uses: Sequence[Use],
+        uses: Sequence[ViewUse],
         projects: frozenset[str],
         types: Mapping[str, DType],
-        copied: Answers,
-    ) -> Answers:
-        projects = self._or_only_project(projects)
+        copied: KeyOwnership,
+    ) -> KeyOwnership:
+        projects = self._default_projects(projects)
         names = (self._names.get(project, {}) for project in projects or self._names)
         looked_up = list(chain(*map(self._columns_of, uses)))
         candidates = dict.fromkeys(chain(looked_up, *names))
-        answers = {each: self._is_ours(each, uses, projects, types) for each in candidates}
+        answers = {
+            each: self._holds_entity_keys(each, uses, projects, types) for each in candidates
+        }
         for columns, answer in copied.items():
             is_settled = columns in looked_up if answer is False else answers.get(columns)
             if answer or not is_settled:
@@ -172,15 +181,17 @@ class Lineage:
                 answers[columns] = None
         return answers
 
-    def _or_only_project(self, projects: frozenset[str]) -> frozenset[str]:
+    def _default_projects(self, projects: frozenset[str]) -> frozenset[str]:
         is_only = not projects and self.inventory.only_project is not None
         return frozenset({self.project}) if is_only else projects
 
-    def _verdict(self, location: str, projects: frozenset[str], answers: Answers) -> Verdict:
+    def _verdict(
+        self, location: str, projects: frozenset[str], answers: KeyOwnership
+    ) -> KeyVerdict:
         choice = self._choices.get(location)
         answers = {each: choice if answer is None else answer for each, answer in answers.items()}
-        return Verdict(
-            self._or_only_project(projects),
+        return KeyVerdict(
+            self._default_projects(projects),
             erased=tuple(sorted(each for each, answer in answers.items() if answer)),
             undecided=tuple(sorted(each for each, answer in answers.items() if answer is None)),
             foreign=tuple(sorted(each for each, answer in answers.items() if answer is False)),
@@ -190,7 +201,7 @@ class Lineage:
         """Checks whether a match in a column of this type may also involve other entities."""
         return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
-    def _link(self, readers: Sequence[Sequence[Use]]) -> None:
+    def _link(self, readers: Sequence[Sequence[ViewUse]]) -> None:
         """Finds entities that share a column with this one, and those that are the same entity.
 
         Within the project, that is a deleted entity (it was renamed), or one whose key has another
@@ -200,8 +211,8 @@ class Lineage:
         while count != len(self._same):
             count = len(self._same)
             for uses in readers:
-                all_keys = {self._declared(use) for use in uses}
-                current_keys = {self._declared(use) for use in uses if use.is_current}
+                all_keys = {self._declared_keys(use) for use in uses}
+                current_keys = {self._declared_keys(use) for use in uses if use.is_current}
                 for use in (use for use in uses if use.entity not in self._same):
                     is_deleted = self.inventory.is_deleted(use.entity)
                     # A view that was once bound to the wrong entity links nothing.
@@ -216,16 +227,16 @@ class Lineage:
                     else:
                         self.linked.add(use.entity)
 
-    def _find_parts(self, readers: Sequence[Sequence[Use]]) -> dict[Columns, set[EntityId]]:
+    def _find_parts(self, readers: Sequence[Sequence[ViewUse]]) -> dict[Columns, set[EntityId]]:
         """The entities that a composite key is known to consist of, by their columns."""
         parts: dict[Columns, set[EntityId]] = {}
         for uses in readers:
-            for columns in filter(None, map(self._declared, uses)):
+            for columns in filter(None, map(self._declared_keys, uses)):
                 for use in (use for use in uses if set(use.columns) < set(columns)):
                     parts.setdefault(use.columns, set()).add(use.entity)
         return parts
 
-    def _follow(self) -> None:
+    def _classify_tables(self) -> None:
         """Classifies all tables, following the entity one view further in each iteration."""
         for _ in range(len(self.tables) + 2):
             names: dict[str, dict[Columns, bool]] = {self.project: {self._entity.keys: True}}
@@ -239,28 +250,28 @@ class Lineage:
             if before == (self._names, self._tables):
                 return
 
-    def _decide_table(self, table: str) -> Verdict:
+    def _decide_table(self, table: str) -> KeyVerdict:
         sources = self.sources.get(table, [])
         types = {name: kind for each in sources for name, kind in (each.item.schema or {}).items()}
         projects = frozenset(each.project for each in sources)
         batch = self.inventory.batches.get(table)
         if batch is None:
             return self.decide(table, self._table_uses[table], projects, types)
-        answers = self._batch_answers(batch)
+        answers = self._classify_batch(batch)
         if sources:  # the table may have other rows too
             possible = [each for each, answer in answers.items() if answer is not False]
-            from_sources = self._answers(self._table_uses[table], projects, types, {})
+            from_sources = self._classify_columns(self._table_uses[table], projects, types, {})
             answers = from_sources | {each: None for each in possible if not from_sources.get(each)}
         return self._verdict(table, projects | self._projects_of(batch), answers)
 
-    def _batch_answers(self, batch: BatchTable) -> Answers:
+    def _classify_batch(self, batch: BatchTable) -> KeyOwnership:
         """Classifies a batch table's columns. They are undecided where its origins disagree."""
         by_origin = []
         for origin in batch.origins:
             uses = self.inventory.model_uses(origin.family)
             projects = self._projects_of(batch) if origin.family else frozenset[str]()
             copied = self.copied([replace(origin, columns={name: name for name in batch.types})])
-            by_origin.append(self._answers(uses, projects, batch.types, copied))
+            by_origin.append(self._classify_columns(uses, projects, batch.types, copied))
         present = (each for each in chain(*by_origin) if batch.types.keys() >= set(each))
         column_votes = {
             each: {answers.get(each, False) for answers in by_origin} for each in present
@@ -270,27 +281,27 @@ class Lineage:
         }
 
     def _projects_of(self, batch: BatchTable) -> frozenset[str]:
-        return frozenset({self.inventory.present_name(batch.project)} - {""})
+        return frozenset({self.inventory.current_name(batch.project)} - {""})
 
-    def _declared(self, use: Use) -> Columns | None:
+    def _declared_keys(self, use: ViewUse) -> Columns | None:
         """Returns the key columns if ``use`` reads any version of this entity, otherwise None."""
         entity_keys, keys = self._same.get(use.entity), use.view.entity.keys
         if entity_keys is None:
             return None
         if set(entity_keys) <= set(keys):
-            return _renamed(entity_keys, use)
+            return _map_keys(entity_keys, use)
         return use.columns if len(keys) == len(entity_keys) else None  # its key had another name
 
-    def _columns_of(self, use: Use) -> list[Columns]:
+    def _columns_of(self, use: ViewUse) -> list[Columns]:
         """The columns in which a use looks up the entity, alone or as part of a larger key."""
-        if (declared := self._declared(use)) is not None:
+        if (declared := self._declared_keys(use)) is not None:
             return [declared]
-        return [_renamed(keys, use) for keys in self._known(use.view).erased]
+        return [_map_keys(keys, use) for keys in self._view_verdict(use.view).erased]
 
-    def _is_ours(
+    def _holds_entity_keys(
         self,
         columns: Columns,
-        uses: Sequence[Use],
+        uses: Sequence[ViewUse],
         projects: frozenset[str],
         types: Mapping[str, DType],
     ) -> bool | None:
@@ -313,11 +324,11 @@ class Lineage:
             return actual not in others
         return None if others else True
 
-    def _is_rival(self, use: Use, columns: Columns) -> bool:
+    def _is_rival(self, use: ViewUse, columns: Columns) -> bool:
         """Whether a use looks up another entity by these columns."""
         if use.entity in self._same:
             return False
-        foreign = (_renamed(keys, use) for keys in self._known(use.view).foreign)
+        foreign = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
         return self._competes(use.entity, use.columns, columns) or columns in foreign
 
     def _competes(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
@@ -346,16 +357,16 @@ class Lineage:
             if is_other and self._competes(use.entity, use.columns, columns):
                 yield use.view.entity
 
-    def _known(self, view: FeatureView) -> Verdict:
+    def _view_verdict(self, view: FeatureView) -> KeyVerdict:
         """The verdict so far for a view's table, limited to the key columns of the view."""
-        verdict, keys = self._tables.get(view.source.table, Verdict()), set(view.entity.keys)
-        return Verdict(
+        verdict, keys = self._tables.get(view.source.table, KeyVerdict()), set(view.entity.keys)
+        return KeyVerdict(
             erased=tuple(columns for columns in verdict.erased if keys.issuperset(columns)),
             foreign=tuple(columns for columns in verdict.foreign if keys.issuperset(columns)),
         )
 
 
-def _renamed(keys: Columns, use: Use) -> Columns:
+def _map_keys(keys: Columns, use: ViewUse) -> Columns:
     """Maps an entity's key names to the columns that ``use`` reads them from."""
     columns = dict(zip(use.view.entity.keys, use.columns, strict=True))
     return tuple(columns[key] for key in keys)
@@ -367,5 +378,5 @@ def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
     return product(*([name for name, source in copied if source == each] for each in columns))
 
 
-def _is_current(uses: Iterable[Use]) -> bool:
+def _is_current(uses: Iterable[ViewUse]) -> bool:
     return any(use.is_current for use in uses)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.control.client import control
 from tondo.app.erasure.service.scope import Scope
 from tondo.app.installation.current_user import whoami
@@ -32,4 +32,4 @@ def notify_projects(scope: Scope, erasure: str) -> None:
             version=zlib.crc32(erasure.encode()),  # alerts are deduplicated by version
         )
         has_receiver = platform.settings.alerts.has_receiver
-        AlertBook(platform.home.alerts).tell(alert, platform.clock.now(), deliver=has_receiver)
+        AlertStore(platform.home.alerts).tell(alert, platform.clock.now(), deliver=has_receiver)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pyarrow.compute as pc
 
-from tondo.app.data.service.served_log import package_behind
+from tondo.app.data.service.served_log import load_version_package
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import DamagedData
@@ -23,7 +23,7 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
             for version in gallery.list(family):
                 try:
                     name = (family, version.version)
-                    package = package_behind(platform.artifacts(), gallery, name)
+                    package = load_version_package(platform.artifacts(), gallery, name)
                     if package is not None and _has_key(scope, family, package):
                         yield (
                             f"the package of {version.name} has the key as a feature value: "
@@ -36,7 +36,7 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
 
 def _has_key(scope: Scope, family: str, package: Package) -> bool:
     values = feature_values.in_inputs(scope.lineage, family, scope.model(family).erased)
-    subject = scope.subject.within(()).also_in(values)
+    subject = scope.subject.within(()).with_feature_columns(values)
     if pc.any(subject.rows_of(package.samples())).as_py():
         return True
     return any(

@@ -23,7 +23,7 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.copies import SERVED
 from tondo.app.erasure.service.keyless_rows import keyless_rows
-from tondo.app.erasure.service.lineage import Verdict
+from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import in_stored_messages
 from tondo.app.erasure.service.scope import Scope, online_views
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
@@ -32,7 +32,7 @@ from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.offline.ingest import REPLACED
-from tondo.features.offline.lake import OFFSET, PARTITION, Erased, Lake, Matcher
+from tondo.features.offline.lake import OFFSET, PARTITION, EraseResult, Lake, Matcher
 from tondo.features.offline.training_set import (
     SPINE,
     erase_from_parquet,
@@ -49,10 +49,10 @@ from tondo.features.stream.snapshots import Snapshots
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
-KeysOf = Callable[[str], frozenset[bytes]]
-_LOGGED = ("family", "version", "service", "entities", "request")
-_NOTHING = "nothing to remove"
-_WITH_OTHERS = "cells of others removed, which had the key as a value"
+KeyLookup = Callable[[str], frozenset[bytes]]
+_PREDICTION_COLUMNS = ("family", "version", "service", "entities", "request")
+_NOTHING_REMOVED = "nothing to remove"
+_OTHER_CELLS_REMOVED = "cells of others removed, which had the key as a value"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,20 +94,22 @@ def tables(survey: Survey) -> Iterator[Place]:
     for name in lake.tables():
         if name.startswith(LOG_PREFIX):
             if scope.searches_log(name):
-                values = scope.subject.within(()).also_in(scope.log_key_values(name))
-                features = [key[0] for key in values.ways(lake.describe(name).schema)]
-                matches = _logged(survey, name, values)
-                yield _table(lake, name, [*_LOGGED, *features], matches, scope.log(name))
+                values = scope.subject.within(()).with_feature_columns(scope.log_key_values(name))
+                features = [key[0] for key in values.keys_by_columns(lake.describe(name).schema)]
+                matches = _prediction_matcher(survey, name, values)
+                yield _erase_from_table(
+                    lake, name, [*_PREDICTION_COLUMNS, *features], matches, scope.log(name)
+                )
             continue
         schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
         subject = scope.subject.within(verdict.erased)
-        columns = list(dict.fromkeys(c for key in subject.ways(schema) for c in key))
+        columns = list(dict.fromkeys(c for key in subject.keys_by_columns(schema) for c in key))
         events = [each for each in survey.events if name in each.tables and each.rows]
         if subject.columns and VALUE in schema.names:
             columns += RAW
         if columns or events:
             columns += [PARTITION, OFFSET] if events else []
-            erased = _table(lake, name, columns, _stored(subject, events), verdict)
+            erased = _erase_from_table(lake, name, columns, _row_matcher(subject, events), verdict)
             if erased.rows:  # features that were served before can no longer be computed again
                 summary = {REPLACED: str(survey.platform.clock.now())}
                 lake.append(name, schema.empty_table(), summary=summary)
@@ -117,7 +119,7 @@ def tables(survey: Survey) -> Iterator[Place]:
 def online(survey: Survey) -> Iterator[Place]:
     """Erases the entity from every version of the online views."""
     if views := online_views(survey.platform):
-        yield from _cells(survey, "online", survey.platform.online(), views)
+        yield from _erase_cells(survey, "online", survey.platform.online(), views)
 
 
 def outage(survey: Survey) -> Iterator[Place]:
@@ -127,7 +129,7 @@ def outage(survey: Survey) -> Iterator[Place]:
         return
     store = survey.platform.outage_store()
     if store is not None and not all(map(survey.scope.reads_entity, store.views())):
-        yield from _cells(survey, "outage snapshot", store, store.views())
+        yield from _erase_cells(survey, "outage snapshot", store, store.views())
     else:
         shutil.rmtree(folder)
         how = "removed; the next one is taken within a day"
@@ -135,7 +137,7 @@ def outage(survey: Survey) -> Iterator[Place]:
     survey.platform.share_outage_store()
 
 
-def exchanged(survey: Survey) -> Iterator[Place]:
+def exchange_files(survey: Survey) -> Iterator[Place]:
     """Removes exchange files that killed tasks left in shared storage."""
     if survey.platform.settings.storage.url:
         survey.platform.clear_exchange()
@@ -177,7 +179,7 @@ def checkpoints(survey: Survey) -> Iterator[Place]:
             stream, name = str(events.source.stream), f"{events.source.stream}/{partition}"
             snapshots = survey.platform.snapshots(stream, partition)
             path = folder / stream / str(partition)
-            cells, copies = checkpoint_of(
+            cells, copies = erase_from_checkpoint(
                 events, partition, path, snapshots, keys, ids, cache(joined_ids)
             )
             how = "rewritten without the entity's state and ids"
@@ -194,7 +196,7 @@ def logs(survey: Survey) -> Iterator[Place]:
         with closing(log):
             rows = log.erase(events.offsets)
         owners = _owners(survey.scope.lineage.table(events.source.table))
-        how = "events blanked, offsets kept" if rows else _NOTHING
+        how = "events blanked, offsets kept" if rows else _NOTHING_REMOVED
         yield Place("event log", stream, how, partitions, rows, projects=owners)
 
 
@@ -219,7 +221,9 @@ def remains(scope: Scope) -> list[str]:
 
 def views_to_materialize(results: Sequence[Place]) -> list[str]:
     """The views in which other entities have lost their cells."""
-    return sorted({p.name.partition("@")[0] for p in results if p.rows and p.how == _WITH_OTHERS})
+    return sorted(
+        {p.name.partition("@")[0] for p in results if p.rows and p.how == _OTHER_CELLS_REMOVED}
+    )
 
 
 def joined_values(survey: Survey) -> Iterator[str]:
@@ -227,7 +231,9 @@ def joined_values(survey: Survey) -> Iterator[str]:
     scope = survey.scope
     for view_id in online_views(survey.platform):
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
-            joined = feature_values.in_cells(scope.lineage, view) & view.source.joined.keys()
+            joined = (
+                feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()
+            )
             if joined and _has_changed(view.source, survey):
                 yield (
                     f"online view {view.name} may have the key as a value of {min(joined)}: "
@@ -247,33 +253,35 @@ def training_sets(survey: Survey) -> Iterator[Place]:
         is_stale = any(_has_changed(view.source, survey) for view in others)
         origins = scope.copies.of_set(path).origins
         is_stale |= any(origin.table in survey.changed and not verdict.erased for origin in origins)
-        values = feature_values.in_plan(scope.lineage, plan)
-        subject = scope.subject.within(verdict.erased).also_in(values)
-        subject = subject.also_as(keyless_rows(survey, origins, path / SPINE))
+        values = feature_values.plan_key_features(scope.lineage, plan)
+        subject = scope.subject.within(verdict.erased).with_feature_columns(values)
+        subject = subject.with_known_rows(keyless_rows(survey, origins, path / SPINE))
         if subject.columns or is_stale:
             erased = erase_from_training_set(path, subject, is_stale)
-            how = "marked as erased" if is_stale else _NOTHING
+            how = "marked as erased" if is_stale else _NOTHING_REMOVED
             how = "rewritten, marked as erased" if erased.files else how
-            yield _place("training set", path.name, how, erased, verdict)
+            yield _to_result("training set", path.name, how, erased, verdict)
 
 
 def runs(survey: Survey) -> Iterator[Place]:
     """Erases the entity from training run files, yielding one result per project."""
-    by_project = defaultdict[frozenset[str], list[Erased]](list)
+    by_project = defaultdict[frozenset[str], list[EraseResult]](list)
     for folder, verdict in survey.scope.runs():
         _note_undecided(survey, folder, verdict)
         values = survey.scope.model_key_values(survey.scope.inventory.run_of(folder.name)[0])
-        subject = survey.scope.subject.within(verdict.erased).also_in(values)
+        subject = survey.scope.subject.within(verdict.erased).with_feature_columns(values)
         origins = survey.scope.copies.of_run(folder).origins
         for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
-            in_file = subject.also_as(
+            in_file = subject.with_known_rows(
                 keyless_rows(survey, origins, path) if path.name == SERVED else ()
             )
             by_project[verdict.projects].append(erase_from_parquet(path, in_file))
     for projects, files in by_project.items():
-        total = Erased(*(sum(getattr(file, n) for file in files) for n in Erased.__slots__))
-        how = "rewritten where rows have the key's columns" if total.files else _NOTHING
-        yield _place("training runs", "data", how, total, Verdict(projects))
+        total = EraseResult(
+            *(sum(getattr(file, n) for file in files) for n in EraseResult.__slots__)
+        )
+        how = "rewritten where rows have the key's columns" if total.files else _NOTHING_REMOVED
+        yield _to_result("training runs", "data", how, total, KeyVerdict(projects))
 
 
 def steps(survey: Survey) -> Iterator[Place]:
@@ -296,14 +304,16 @@ def statistics(survey: Survey) -> Iterator[Place]:
         yield Place("statistics", "of feature views", "removed; compute them again", len(files), 0)
 
 
-def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) -> Iterator[Place]:
+def _erase_cells(
+    survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]
+) -> Iterator[Place]:
     for view in views:
         verdict, keys = survey.scope.view(view), survey.keys(view)
         holders = survey.holders(view)
         if holders or (verdict.erased and keys):
             removed = store.erase(view, keys)
-            how = "cells removed from every version" if removed else _NOTHING
-            how = _WITH_OTHERS if holders else how
+            how = "cells removed from every version" if removed else _NOTHING_REMOVED
+            how = _OTHER_CELLS_REMOVED if holders else how
             yield Place(kind, view, how, 1, removed, projects=_owners(verdict))
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
@@ -316,33 +326,33 @@ def _has_changed(source: Source, survey: Survey) -> bool:
     return source.table in survey.changed or any(_has_changed(each, survey) for each in joined)
 
 
-def _note_undecided(survey: Survey, folder: Path, verdict: Verdict) -> None:
+def _note_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None:
     subject = survey.scope.subject.within(verdict.undecided)
     if verdict.undecided and any(has_rows_of(path, subject) for path in folder.rglob("*.parquet")):
         survey.undecided.add(folder.name)
 
 
-def _table(
-    lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: Verdict
+def _erase_from_table(
+    lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: KeyVerdict
 ) -> Place:
     erased = lake.erase(name, columns, matches)
     how = (
         "rewritten in every snapshot, old files removed"
         if erased.rows or erased.files
-        else _NOTHING
+        else _NOTHING_REMOVED
     )
-    return _place("lake table", name, how, erased, verdict)
+    return _to_result("lake table", name, how, erased, verdict)
 
 
-def _place(kind: str, name: str, how: str, erased: Erased, verdict: Verdict) -> Place:
+def _to_result(kind: str, name: str, how: str, erased: EraseResult, verdict: KeyVerdict) -> Place:
     return Place(kind, name, how, erased.looked, erased.rows, erased.bytes, _owners(verdict))
 
 
-def _owners(verdict: Verdict) -> tuple[str, ...]:
+def _owners(verdict: KeyVerdict) -> tuple[str, ...]:
     return tuple(sorted(verdict.projects - {""}))
 
 
-def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
+def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     """Matches rows of the entity by their columns, or by their position in the log."""
 
     def matches(rows: pa.Table) -> Any:
@@ -359,7 +369,7 @@ def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     return matches
 
 
-def _logged(survey: Survey, table: str, in_features: Subject) -> Matcher:
+def _prediction_matcher(survey: Survey, table: str, in_features: Subject) -> Matcher:
     """Matches predictions about the entity in any role, and those with its key in a feature."""
     scope = survey.scope
     needle = orjson.dumps(scope.subject.values[0]).decode().strip('"')
@@ -387,14 +397,14 @@ def _logged(survey: Survey, table: str, in_features: Subject) -> Matcher:
     return matches
 
 
-def checkpoint_of(
+def erase_from_checkpoint(
     events: SubjectEvents,
     partition: int,
     path: Path,
     snapshots: Snapshots,
-    keys: KeysOf,
+    keys: KeyLookup,
     ids: frozenset[bytes],
-    joined_ids: KeysOf | None = None,
+    joined_ids: KeyLookup | None = None,
 ) -> tuple[int, int]:
     """Removes the subject from a partition's checkpoint and snapshots; returns both cell counts.
 

@@ -31,7 +31,7 @@ def proofs(folder: Path) -> Iterator[ErasureRecord]:
     yield from (orjson.loads(path.read_bytes()) for path in sorted(folder.glob("*.json")))
 
 
-def proof_of(folder: Path, hashed: str) -> ErasureRecord | None:
+def latest_proof(folder: Path, hashed: str) -> ErasureRecord | None:
     """Returns the latest proof for a hashed key, finished or not."""
     matching = [proof for proof in proofs(folder) if proof["key"] == hashed]
     return matching[-1] if matching else None
@@ -44,7 +44,7 @@ def write_proof(folder: Path, proof: ErasureRecord) -> Path:
     return path
 
 
-def redacted(proof: ErasureRecord, may_see: Callable[[str], bool]) -> ErasureRecord:
+def redact_proof(proof: ErasureRecord, may_see: Callable[[str], bool]) -> ErasureRecord:
     """Returns a copy of a proof without details of projects the caller cannot access."""
     proof = proof.copy()
     proof["projects"] = list(filter(may_see, proof.get("projects", ())))

@@ -17,7 +17,7 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.stream.message_letters import MESSAGE, RAW, raw_bytes
 
 _ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
-_MOST_LAYERS = 4
+_MAX_ESCAPE_DEPTH = 4
 
 
 def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
@@ -36,14 +36,14 @@ def _mentions(subject: Subject, letter: Mapping[str, Any]) -> bool:
     has_key = all(letter.get(name) is not None for names in subject.columns for name in names)
     if not subject.columns or (is_numeric and has_key):
         return False
-    parts = [form for name in RAW if letter.get(name) for form in _unescaped(letter[name])]
+    parts = [form for name in RAW if letter.get(name) for form in _unescape_layers(letter[name])]
     return all(any(_contains(data, value) for data in parts) for value in subject.values)
 
 
-def _unescaped(data: bytes) -> Iterator[bytes]:
+def _unescape_layers(data: bytes) -> Iterator[bytes]:
     """Yields ``data``, then the result of decoding each nested layer of JSON escapes."""
     yield data
-    for _ in range(_MOST_LAYERS):
+    for _ in range(_MAX_ESCAPE_DEPTH):
         data, count = _ESCAPES.subn(lambda m: _utf8(json.loads(b'"%s"' % m[0])), data)
         if not count:
             return

@@ -10,14 +10,14 @@ from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
-from tondo.app.data.service.served_log import plans_behind
+from tondo.app.data.service.served_log import load_version_plans
 from tondo.app.erasure.results import ErasurePlan
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.audit import record_attempt
-from tondo.app.erasure.service.copies import Copies, Copy
+from tondo.app.erasure.service.copies import CopiedData, CopyTracer
 from tondo.app.erasure.service.feature_values import KeyValues
 from tondo.app.erasure.service.inventory import Inventory, read_inventory
-from tondo.app.erasure.service.lineage import Answers, Lineage, Verdict
+from tondo.app.erasure.service.lineage import KeyOwnership, KeyVerdict, Lineage
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
@@ -42,7 +42,7 @@ class Scope:
     platform: Platform
     subject: Subject
     lineage: Lineage
-    _predictions: dict[tuple[str, str, int], Verdict] = field(default_factory=dict)
+    _predictions: dict[tuple[str, str, int], KeyVerdict] = field(default_factory=dict)
 
     @property
     def inventory(self) -> Inventory:
@@ -66,21 +66,21 @@ class Scope:
         return self.lineage.projects()
 
     @cached_property
-    def copies(self) -> Copies:
+    def copies(self) -> CopyTracer:
         """The tracer for data that training sets and runs copied from tables."""
-        return Copies(self.platform, self.lineage)
+        return CopyTracer(self.platform, self.lineage)
 
     @cached_property
-    def _affected_folders(self) -> list[tuple[Path, Copy, Verdict]]:
+    def _affected_folders(self) -> list[tuple[Path, CopiedData, KeyVerdict]]:
         """The training sets and runs that can have the entity's keys or rows."""
         sets = [(path, self.copies.of_set(path), each) for path, _, each in self.training_sets()]
         runs = [(path, self.copies.of_run(path), each) for path, each in self.runs()]
         return [(path, copy, v) for path, copy, v in (*sets, *runs) if v.erased or copy.origins]
 
     @cached_property
-    def _copied_by_family(self) -> dict[str, Answers]:
+    def _copied_by_family(self) -> dict[str, KeyOwnership]:
         """The key columns of each model family trained on the entity's rows."""
-        copied = defaultdict[str, Answers](dict)
+        copied = defaultdict[str, KeyOwnership](dict)
         for _, copy, verdict in self._affected_folders:
             erased = [columns for columns in verdict.erased if columns in copy.answers]
             for family in copy.families if erased or copy.origins else ():
@@ -135,7 +135,9 @@ class Scope:
     def views_with_key_values(self) -> list[str]:
         """The current views in which the cells of other entities can have the key as a value."""
         views = (each.item for each in chain(*self.inventory.views.values()) if each.is_current)
-        return sorted({view.name for view in views if feature_values.in_cells(self.lineage, view)})
+        return sorted(
+            {view.name for view in views if feature_values.cell_key_columns(self.lineage, view)}
+        )
 
     def model_key_values(self, *families: str) -> KeyValues:
         """The feature columns of these models that can have the key as a value."""
@@ -146,12 +148,12 @@ class Scope:
         """Returns the feature columns of a prediction log that may contain the key."""
         return self.model_key_values(*self._models_of(table))
 
-    def is_spared(self, verdict: Verdict) -> bool:
+    def is_spared(self, verdict: KeyVerdict) -> bool:
         """Checks whether a location is known to belong to another project or entity."""
         in_other_project = bool(verdict.projects) and verdict.projects.isdisjoint(self.users)
         return not verdict.erased and (in_other_project or bool(verdict.foreign))
 
-    def streams(self) -> Iterator[tuple[Source, Verdict]]:
+    def streams(self) -> Iterator[tuple[Source, KeyVerdict]]:
         """Yields current stream sources, and each orphaned log's last source, with verdicts."""
         sources = [each for each in chain(*self.inventory.sources.values()) if each.item.stream]
         current = {each.item.name: each.item for each in sources if each.is_current}
@@ -166,7 +168,7 @@ class Scope:
         versions = self.inventory.sources.get(source.name, ())
         return any(each.is_current and each.item.stream == source.stream for each in versions)
 
-    def log(self, table: str) -> Verdict:
+    def log(self, table: str) -> KeyVerdict:
         """Returns the verdict for a whole prediction log. Use ``prediction`` for a row."""
         models = self._models_of(table)
         uses = [use for model in models for use in self.inventory.model_uses(model)]
@@ -182,7 +184,7 @@ class Scope:
         tables = self.platform.lake().tables() if self.platform.has_lake else ()
         return [name for name in tables if name.startswith(LOG_PREFIX) and self.searches_log(name)]
 
-    def prediction(self, table: str, family: str, version: int, service: str) -> Verdict:
+    def prediction(self, table: str, family: str, version: int, service: str) -> KeyVerdict:
         """The verdict for the predictions of one model version, by the plan in its package."""
         key = (table, family, version)
         if key not in self._predictions:
@@ -198,7 +200,7 @@ class Scope:
                 self._predictions[key] = lineage.decide(table, uses, projects)
         return self._predictions[key]
 
-    def training_sets(self) -> Iterator[tuple[Path, ServicePlan, Verdict]]:
+    def training_sets(self) -> Iterator[tuple[Path, ServicePlan, KeyVerdict]]:
         """The folder, plan and verdict of each training set."""
         for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD}")):
             folder = record.parent
@@ -211,14 +213,14 @@ class Scope:
             verdict = self.lineage.decide_compiled(folder.name, uses, projects, copy.answers)
             yield folder, plan, verdict
 
-    def runs(self) -> Iterator[tuple[Path, Verdict]]:
+    def runs(self) -> Iterator[tuple[Path, KeyVerdict]]:
         """The folder and verdict of each training run."""
         for folder in sorted(self.platform.home.training.glob("*/")):
             family, projects = self.inventory.run_of(folder.name)
             uses, copied = self.inventory.model_uses(family), self.copies.of_run(folder).answers
             yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied)
 
-    def model(self, family: str) -> Verdict:
+    def model(self, family: str) -> KeyVerdict:
         """Returns the verdict for a model family's training data, across all versions."""
         uses, projects = self.inventory.model_uses(family), self.inventory.model_projects(family)
         return self.lineage.decide(
@@ -234,13 +236,13 @@ class Scope:
                 family not in self._copied_by_family and self.is_spared(self.model(family)),
             )
 
-    def view(self, view_id: str) -> Verdict:
+    def view(self, view_id: str) -> KeyVerdict:
         """The verdict for a view in an online store, by ``name@fingerprint``."""
         versions = self.inventory.view_versions(view_id)
         if not versions:
             return self.lineage.decide(view_id, (), frozenset())
         tables = (self.lineage.table(each.item.source.table) for each in versions)
-        return Verdict(
+        return KeyVerdict(
             frozenset(each.project for each in versions),
             erased=tuple(keys for each in versions for keys in self.lineage.keys_in(each.item)),
             foreign=tuple(columns for table in tables for columns in table.foreign),
@@ -278,7 +280,7 @@ class Scope:
 
     def _plans(self, family: str, version: int) -> list[ServicePlan]:
         with suppress(DamagedData), self.platform.gallery() as gallery:
-            return plans_behind(self.platform.artifacts(), gallery, (family, version))
+            return load_version_plans(self.platform.artifacts(), gallery, (family, version))
         return []
 
 
@@ -306,7 +308,7 @@ def scope_of(
             f"{both[0]} is both included and excluded", "Either include it or exclude it."
         )
     choices = dict.fromkeys(include, True) | dict.fromkeys(exclude, False)
-    undecided = _undecided_places(scope)
+    undecided = _undecided_locations(scope)
     for name in (name for name in choices if name not in undecided):
         hint = (
             did_you_mean(name, undecided, "undecided locations") if undecided else "Omit this name."
@@ -315,7 +317,7 @@ def scope_of(
     return Scope(platform, subject, Lineage(inventory, subject.entity, choices, is_exact))
 
 
-def _undecided_places(scope: Scope) -> list[str]:
+def _undecided_locations(scope: Scope) -> list[str]:
     """Returns the locations that the operator may need to include or exclude."""
     platform = scope.platform
     tables = {*scope.lineage.tables, *platform.tables()}

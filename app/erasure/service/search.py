@@ -21,12 +21,12 @@ import pyarrow.parquet as pq
 
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
 
-SHORTEST = 12
+MIN_NEEDLE_BYTES = 12
 """The minimum search string length in bytes. Shorter strings can match by chance."""
 
 
 @dataclass(frozen=True, slots=True)
-class Searched:
+class KeySearchResult:
     """The result of a search: totals, matching files and unreadable files.
 
     In the ``unsure`` files, the match may be part of another key.
@@ -54,7 +54,9 @@ class Needles:
     @classmethod
     def of(cls, values: Sequence[Any], key: bytes) -> Needles:
         """Returns the needles for a key, or no needles if its strings are too short."""
-        texts = tuple(v for v in values if isinstance(v, str) and len(v.encode()) >= SHORTEST)
+        texts = tuple(
+            v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_NEEDLE_BYTES
+        )
         if len(values) == 1 or not texts:
             return cls(texts)
         return cls((), (key,))
@@ -68,16 +70,18 @@ def search(
     needles: Needles,
     progress: Callable[[int, int], None],
     spared: Collection[Path] = (),
-) -> Searched:
+) -> KeySearchResult:
     """Searches the names and contents of all files below a folder, except ``spared`` paths."""
     texts = needles.texts
     files = (p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
     paths = sorted(p for p in files if not any(part in spared for part in (p, *p.parents)))
     matches, unsure, unreadable, size = [], [], [], 0
-    forms = list(dict.fromkeys([*needles.raw, *(form for text in texts for form in _forms(text))]))
-    matcher = KeyMatcher(forms, (form for text in needles.longer for form in _forms(text)))
+    forms = list(
+        dict.fromkeys([*needles.raw, *(form for text in texts for form in _encodings(text))])
+    )
+    matcher = KeyMatcher(forms, (form for text in needles.longer for form in _encodings(text)))
     for number, path in enumerate(paths):
-        name, masked = _shown(path.relative_to(root), texts)
+        name, masked = _mask_path(path.relative_to(root), texts)
         progress(number, len(paths))
         try:
             size += path.stat().st_size
@@ -98,10 +102,10 @@ def search(
             zipfile.BadZipFile,
         ) as error:
             unreadable.append(f"{masked}: {type(error).__name__}")
-    return Searched(len(paths), size, tuple(matches), tuple(unreadable), tuple(unsure))
+    return KeySearchResult(len(paths), size, tuple(matches), tuple(unreadable), tuple(unsure))
 
 
-def _shown(path: Path, texts: Sequence[str]) -> tuple[str, str]:
+def _mask_path(path: Path, texts: Sequence[str]) -> tuple[str, str]:
     """Returns a path as a string, both unchanged and with the search strings masked."""
     name = masked = str(path)
     for text in texts:
@@ -109,7 +113,7 @@ def _shown(path: Path, texts: Sequence[str]) -> tuple[str, str]:
     return name, masked
 
 
-def _forms(text: str) -> list[bytes]:
+def _encodings(text: str) -> list[bytes]:
     """Returns a string's possible encodings: UTF-8 and both JSON-escaped forms."""
     plain = text.encode()
     escaped = text.encode("ascii", "backslashreplace")
@@ -124,7 +128,7 @@ def _match(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
         if magic == b"PAR1":
             # Compression cuts longer keys into pieces, which can look like the key.
             return _match_rows(path, matcher, texts) or raw
-        unpack = _UNPACKED.get(magic) or _UNPACKED.get(magic[:2])
+        unpack = _READERS_BY_MAGIC.get(magic) or _READERS_BY_MAGIC.get(magic[:2])
         if unpack is None or raw is Match.KEY:
             return raw
         return max([raw, *map(matcher.match, unpack(path, data))])
@@ -172,18 +176,18 @@ _TEXTUAL = (
 )
 
 
-def _gunzipped(path: Path, data: Any) -> Iterator[bytes]:
+def _read_gzip(path: Path, data: Any) -> Iterator[bytes]:
     with gzip.open(path) as file:
         yield file.read()
 
 
-def _unzipped(path: Path, data: Any) -> Iterator[bytes]:
+def _read_zip(path: Path, data: Any) -> Iterator[bytes]:
     with zipfile.ZipFile(path) as archive:
         for name in archive.namelist():
             yield archive.read(name)
 
 
-def _rows(path: Path, data: Any) -> Iterator[bytes]:
+def _read_sqlite(path: Path, data: Any) -> Iterator[bytes]:
     """The values of a SQLite database, whose file splits long values over pages."""
     with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as database:
         names = database.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
@@ -194,18 +198,18 @@ def _rows(path: Path, data: Any) -> Iterator[bytes]:
                             if isinstance(v, str | bytes))  # fmt: skip
 
 
-def _inflated(path: Path, data: Any) -> Iterator[bytes]:
+def _read_avro(path: Path, data: Any) -> Iterator[bytes]:
     """The blocks of an Avro file, which are separated by the last 16 bytes of its header."""
     content = bytes(data)
     mark = content[-16:]
     for block in content.split(mark)[1:-1]:
-        _, offset = _number(block, 0)
-        size, offset = _number(block, offset)
+        _, offset = _read_varint(block, 0)
+        size, offset = _read_varint(block, offset)
         packed = block[offset : offset + size]
         yield zlib.decompress(packed, wbits=-15) if b"deflate" in content[:65_536] else packed
 
 
-def _number(data: bytes, offset: int) -> tuple[int, int]:
+def _read_varint(data: bytes, offset: int) -> tuple[int, int]:
     """An Avro integer, and the position after it."""
     value, shift = 0, 0
     while True:
@@ -216,9 +220,9 @@ def _number(data: bytes, offset: int) -> tuple[int, int]:
             return (value >> 1) ^ -(value & 1), offset
 
 
-_UNPACKED: dict[bytes, Callable[[Path, Any], Iterator[bytes]]] = {
-    b"\x1f\x8b": _gunzipped,
-    b"PK": _unzipped,
-    b"Obj\x01": _inflated,
-    b"SQLi": _rows,
+_READERS_BY_MAGIC: dict[bytes, Callable[[Path, Any], Iterator[bytes]]] = {
+    b"\x1f\x8b": _read_gzip,
+    b"PK": _read_zip,
+    b"Obj\x01": _read_avro,
+    b"SQLi": _read_sqlite,
 }

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import BadInput
-from tondo.app.runs.service.model_files import sent_for
+from tondo.app.runs.service.model_files import uploaded_project
 from tondo.features.definitions.subject import Subject
 from tondo.features.reading.files import DataFile, data_file, file_digest
 from tondo.features.reading.format import Format
@@ -37,7 +37,7 @@ def sent_files_with_key(scope: Scope) -> Iterator[Path]:
 
 def _data_files(scope: Scope) -> Iterator[DataFile]:
     for run, verdict in scope.runs():
-        project = sent_for(scope.platform.home, run.name)
+        project = uploaded_project(scope.platform.home, run.name)
         if project is None or (verdict.projects and verdict.projects.isdisjoint(scope.users)):
             continue
         for path in sorted(filter(Path.is_file, project.rglob("*"))):
@@ -50,17 +50,17 @@ def _data_files(scope: Scope) -> Iterator[DataFile]:
 def _has_key(file: DataFile, subject: Subject) -> bool:
     try:
         table = WholeFiles.of([file], {}, Format())
-        subject = _as_spelled(subject, table.schema.names)
+        subject = _match_header(subject, table.schema.names)
         return any(pc.any(subject.rows_of(rows)).as_py() for rows in table.tables())
     except BadInput:
         return _may_have_key(file, subject)
 
 
-def _as_spelled(subject: Subject, header: Sequence[str]) -> Subject:
+def _match_header(subject: Subject, header: Sequence[str]) -> Subject:
     """Maps the subject's key columns to a file's header names, such as ``Customer ID``."""
 
     def spellings(name: str) -> list[str]:
-        return [column for column in header if _plain(column) == _plain(name)]
+        return [column for column in header if _normalize_name(column) == _normalize_name(name)]
 
     return subject.within(chain(*(product(*map(spellings, names)) for names in subject.columns)))
 
@@ -74,5 +74,5 @@ def _may_have_key(file: DataFile, subject: Subject) -> bool:
     return all(re.search(rb"(?<![\w.])%b(?![\w.])" % word, content) for word in words)
 
 
-def _plain(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return re.sub(r"[\W_]", "", name).casefold()

@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.erasure.service.feature_values import in_cells
+from tondo.app.erasure.service.feature_values import cell_key_columns
 from tondo.app.erasure.service.inventory import Columns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import Scope
@@ -28,15 +28,15 @@ from tondo.features.definitions.subject import Subject, is_compound
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
-from tondo.features.outside.table import open_outside
+from tondo.features.outside.table import open_external
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_finished
-from tondo.features.stream.log import first_kept
+from tondo.features.stream.log import first_retained_offset
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
-_EVENTS = 10_000
+_READ_BATCH_SIZE = 10_000
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -101,7 +101,7 @@ class Survey:
         return frozenset(key for key in keys if key is not None)
 
     def _holders(self, view: FeatureView) -> Iterator[bytes | None]:
-        columns = in_cells(self.scope.lineage, view) - view.source.joined.keys()
+        columns = cell_key_columns(self.scope.lineage, view) - view.source.joined.keys()
         subject = self.scope.subject.within(zip(columns))
         for row in self.rows.get(view.source.table, ()) if columns else ():
             if subject.is_in(row) or not columns.issubset(row):  # the rows have no lists
@@ -118,24 +118,24 @@ class Survey:
                     yield key
 
 
-def surveyed(scope: Scope) -> Survey:
+def survey_scope(scope: Scope) -> Survey:
     """Searches the tables and the logs of the sources in the scope.
 
     Raises Conflict while a file is only partly in a log.
     """
     undecided, unread = set[str](), list[str]()
     events = tuple(_events(scope, undecided, unread))
-    tables = [*_rows_inside(scope, undecided), *rows_outside(scope, undecided)]
+    tables = [*_lake_rows(scope, undecided), *external_rows(scope, undecided)]
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
-        rows[name] += _plain(table)
+        rows[name] += _to_log_rows(table)
     for stream_events in events:
         rows[stream_events.source.table] += stream_events.rows
     changed = frozenset(name for name, _ in tables)
     return Survey(scope, events, dict(rows), changed, undecided, tuple(unread))
 
 
-def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
+def _lake_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """The subject's rows in the lake's tables, with the table's name."""
     if not scope.platform.has_lake:
         return
@@ -143,8 +143,8 @@ def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
 
     def rows_in(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
         subject = scope.subject.within(columns)
-        for where in _ways(subject, lake.describe(table).schema):
-            for snapshot in fullest(lake.history(table).snapshots):
+        for where in _key_filters(subject, lake.describe(table).schema):
+            for snapshot in covering_snapshots(lake.history(table).snapshots):
                 rows = lake.scan(table, where=where, snapshot=snapshot)
                 if (rows := rows.filter(subject.rows_of(rows))).num_rows:
                     yield rows
@@ -157,7 +157,7 @@ def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
             undecided.add(table.removesuffix(DEAD_LETTERS))
 
 
-def rows_outside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
+def external_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """Yields the address of each read-only external table with the subject's rows in it.
 
     Raises Unavailable for a table that cannot be reached.
@@ -183,7 +183,7 @@ def longer_keys(scope: Scope) -> frozenset[str]:
             each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)
         }
         for name in string_columns.intersection(chain(*scope.lineage.table(table).erased)):
-            for snapshot in fullest(lake.history(table).snapshots):
+            for snapshot in covering_snapshots(lake.history(table).snapshots):
                 column = lake.scan(table, columns=[name], snapshot=snapshot).column(name)
                 keys.update(column.filter(pc.match_substring(column, key)).unique().to_pylist())
     return frozenset(keys - {key})
@@ -193,24 +193,24 @@ def _read(source: Source, subject: Subject) -> Iterator[pa.Table]:
     if not subject.columns:
         return
     schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
-    for where in _ways(subject, schema):
-        events = open_outside(source)
+    for where in _key_filters(subject, schema):
+        events = open_external(source)
         rows = events.scan(events.latest(), schema.names, where)
         if (rows := rows.filter(subject.rows_of(rows))).num_rows:
             yield rows
 
 
-def _ways(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
+def _key_filters(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
     """Yields a filter for each set of the subject's key columns in ``schema``.
 
     There is no condition for a list, so the rows must still be filtered.
     """
-    for names, values in subject.ways(schema).items():
+    for names, values in subject.keys_by_columns(schema).items():
         parts = zip(names, values, strict=True)
         yield [Condition(n, "==", v) for n, v in parts if not is_compound(schema.field(n).type)]
 
 
-def fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:
+def covering_snapshots(snapshots: Sequence[Snapshot]) -> Iterator[int]:
     """The snapshots that together have every row: the latest, and those before a removal."""
     for snapshot, following in zip_longest(snapshots, snapshots[1:]):
         is_next = following is not None and following.at == snapshot.until
@@ -218,7 +218,7 @@ def fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:
             yield snapshot.id
 
 
-def _plain(rows: pa.Table) -> list[dict[str, Any]]:
+def _to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
     """Converts rows to the event log format: scalars only, with times in µs."""
     names = [f.name for f in rows.schema if not pa.types.is_nested(f.type)]
     columns = [rows.column(name) for name in names]
@@ -272,9 +272,9 @@ def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
     first_offsets: dict[int, int] = {}
     rows: list[Mapping[str, Any]] = []
     for partition in range(source.partitions):
-        offset = first_offsets[partition] = first_kept(log, partition)
+        offset = first_offsets[partition] = first_retained_offset(log, partition)
         events = []
-        while batch := log.read(partition, offset, _EVENTS):
+        while batch := log.read(partition, offset, _READ_BATCH_SIZE):
             events += [
                 event
                 for event in batch
@@ -295,7 +295,7 @@ def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[byt
     for row in rows:
         try:
             parts = {
-                name: pa.array([row.get(name)], _stored_as(kind)).cast(kind)
+                name: pa.array([row.get(name)], _log_type(kind)).cast(kind)
                 for name, kind in kinds.items()
             }
         except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
@@ -304,6 +304,6 @@ def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[byt
     return frozenset(digest for digest in digests if digest is not None)
 
 
-def _stored_as(kind: pa.DataType) -> pa.DataType:
+def _log_type(kind: pa.DataType) -> pa.DataType:
     """Returns the type that event logs use for ``kind``. Times are stored as integer µs."""
     return pa.int64() if pa.types.is_timestamp(kind) else kind

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from tondo.app.catalog.deployment_status import Candidate
-from tondo.app.catalog.experiment_status import Course
+from tondo.app.catalog.experiment_status import ExperimentState
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.deployments.policy.rollout import breach
 from tondo.serving.arms.evidence import Tally
-from tondo.serving.arms.split import CURRENT, SHADOW, Split, served_as
+from tondo.serving.arms.split import CURRENT, SHADOW, Split, serving_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,27 +32,27 @@ def labels_of(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
     return (CURRENT, SHADOW) if spec.shadow else tuple(f"{name}.{arm.name}" for arm in spec.arms)
 
 
-def run_of(name: str, course: Course) -> str:
+def run_of(name: str, course: ExperimentState) -> str:
     """Returns an id for the experiment's current run, which changes when it restarts."""
     return f"{name}:{course.began}"
 
 
-def served_arms(name: str, spec: ExperimentSpec, course: Course) -> ServedArms:
+def served_arms(name: str, spec: ExperimentSpec, course: ExperimentState) -> ServedArms:
     """Returns the versions and traffic split for a running experiment."""
     labels, run = labels_of(name, spec), run_of(name, course)
     if spec.shadow:
-        arms = ((served_as(spec.model, SHADOW), SHADOW, course.versions[1]),)
+        arms = ((serving_name(spec.model, SHADOW), SHADOW, course.versions[1]),)
         return ServedArms(arms, Split(spec.model, name, run, shadowed=True))
     # Units below this experiment's range belong to other experiments in the layer, or to none.
     shares = {CURRENT: course.place} if course.place else {}
     shares |= dict(zip(labels, course.shares(spec)[-1][1], strict=True))
-    names = (served_as(spec.model, label) for label in labels)
+    names = (serving_name(spec.model, label) for label in labels)
     entries = tuple(zip(names, labels, course.versions, strict=True))
     layer = f"layer:{spec.layer or name}"
     return ServedArms(entries, Split(spec.model, layer, run, shares, by=spec.by, arm_salt=run))
 
 
-def harmful(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
+def guardrail_violation(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
     """Describes the first arm that fails significantly more than the control, or returns ""."""
     control, *others = (evidence.get(arm, Tally()) for arm in labels_of(name, spec))
     for arm, tally in zip(spec.arms[1:], others, strict=True):
@@ -67,7 +67,7 @@ def share_of(spec: ExperimentSpec) -> float:
     return 0.0 if spec.shadow else sum(arm.share for arm in spec.arms)
 
 
-def free_place(share: float, ranges: Sequence[tuple[float, float]]) -> float | None:
+def find_free_offset(share: float, ranges: Sequence[tuple[float, float]]) -> float | None:
     """Returns the first offset in a layer where ``share`` fits between the used ``ranges``."""
     start = 0.0
     for begin, end in sorted(ranges):

@@ -22,7 +22,7 @@ from tondo.serving.monitoring.drift import chi_square_survival
 
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
-BROKEN_BELOW = 0.0001
+SAMPLE_RATIO_ALPHA = 0.0001
 """The sample ratio p-value below which arms are not compared. Low enough for daily checks."""
 _PRECISION = 1e-12
 """The minimum standard error relative to the mean. Anything smaller is rounding noise."""
@@ -49,7 +49,7 @@ class Effect:
 
     def interval(self, mixture: float, alpha: float) -> tuple[float, float]:
         """Returns the always-valid confidence interval of the difference."""
-        half = self.error * float(reach(self.units, mixture, alpha))
+        half = self.error * float(half_width(self.units, mixture, alpha))
         return self.difference - half, self.difference + half
 
 
@@ -74,7 +74,7 @@ def p_values(score: Floats | float, units: Floats | float, mixture: float) -> Fl
     return np.asarray(np.minimum(inverse, 1))
 
 
-def reach(units: Floats | float, mixture: float, alpha: float) -> Floats:
+def half_width(units: Floats | float, mixture: float, alpha: float) -> Floats:
     """Returns the interval's half-width in standard errors.
 
     It excludes zero exactly when the p-value is below ``alpha``.
@@ -153,7 +153,7 @@ def paired_difference(control: Floats, treated: Floats) -> Effect:
     return Effect(mean, float(np.mean(deltas)), max(error, _PRECISION * abs(mean)), len(deltas))
 
 
-def adjusted(
+def apply_cuped(
     control: Floats, treated: Floats, before: tuple[Floats, Floats]
 ) -> tuple[Floats, Floats]:
     """Reduces variance using each unit's pre-experiment value in ``before``.

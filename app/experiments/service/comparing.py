@@ -11,21 +11,21 @@ from tondo.app.catalog.specs import ExperimentSpec, MetricSpec
 from tondo.app.experiments.policy.statistics import (
     Effect,
     Ints,
-    adjusted,
+    apply_cuped,
     difference,
     mixture_for,
     paired_difference,
     shared_alpha,
 )
 from tondo.app.experiments.results import ArmComparison, ArmVerdict
-from tondo.app.experiments.service.measures import Measured
+from tondo.app.experiments.service.measures import UnitValues
 
 BETTER, WORSE, OPEN, BROKEN = "better", "worse", "no difference found yet", "assignment broken"
-SURE = 0.001
+AA_TEST_ALPHA = 0.001
 """The significance level of the A/A check, set low to avoid false alarms."""
-LEAST = 100
+MIN_UNITS = 100
 """The minimum number of units per arm. With fewer, the variance estimate is unreliable."""
-_MOMENTS = 24
+_TIMELINE_POINTS = 24
 """The number of points in an experiment's timeline chart."""
 
 
@@ -65,7 +65,7 @@ class Comparison:
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class ArmAssessment:
     """The verdict on an arm, with a sentence that explains it."""
 
     arm: str
@@ -78,13 +78,13 @@ class Judgement:
 
 
 @dataclass(frozen=True, slots=True)
-class Pair:
+class ArmPair:
     """The values of one metric in the control and in another arm, of all units or a segment."""
 
     metric: MetricSpec
     arm: str
-    control: Measured
-    treated: Measured
+    control: UnitValues
+    treated: UnitValues
     segment: str = ""
 
     @property
@@ -92,20 +92,20 @@ class Pair:
         """The number of units with a value in the control and in the treatment arm."""
         return len(self.control.unit), len(self.treated.unit)
 
-    def of(self, segment: str, units: Ints) -> Pair:
+    def of(self, segment: str, units: Ints) -> ArmPair:
         """Returns the pair restricted to a segment's units."""
         arms = (self.control, self.treated)
         control, treated = (arm.take(np.isin(arm.unit, units)) for arm in arms)
         return replace(self, control=control, treated=treated, segment=segment)
 
-    def until(self, moment: int) -> Pair:
+    def until(self, moment: int) -> ArmPair:
         """Returns the pair restricted to the values known at ``moment`` (UTC µs)."""
         arms = (self.control, self.treated)
         control, treated = (arm.take(arm.known <= moment) for arm in arms)
         return replace(self, control=control, treated=treated)
 
 
-def compare(pairs: Sequence[Pair], spec: ExperimentSpec) -> list[Comparison]:
+def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
     """Compares all pairs together, controlling the false discovery rate."""
     mixture = mixture_for(spec.units, spec.alpha)
     effects = [_effect_of(pair, spec.shadow) for pair in pairs]
@@ -114,35 +114,39 @@ def compare(pairs: Sequence[Pair], spec: ExperimentSpec) -> list[Comparison]:
     return [_judge(p, effect, mixture, level) for p, effect in zip(pairs, effects, strict=True)]
 
 
-def _effect_of(pair: Pair, paired: bool) -> Effect | None:
+def _effect_of(pair: ArmPair, paired: bool) -> Effect | None:
     """The difference from the control, or None if an arm has too few units."""
     control, treated = pair.control, pair.treated
     if paired:
         _, left, right = np.intersect1d(control.unit, treated.unit, True, return_indices=True)
-        enough = len(left) >= LEAST
+        enough = len(left) >= MIN_UNITS
         return paired_difference(control.value[left], treated.value[right]) if enough else None
-    if min(pair.units) < LEAST:
+    if min(pair.units) < MIN_UNITS:
         return None
     weights = (control.weight, treated.weight)
     plain = difference(control.value, treated.value, weights)
     if control.before is None or treated.before is None:
         return plain
     before = (control.before, treated.before)
-    effect = difference(*adjusted(control.value, treated.value, before), weights)
+    effect = difference(*apply_cuped(control.value, treated.value, before), weights)
     return replace(effect, control=plain.control)
 
 
-def differed_before(pairs: Sequence[Pair], spec: ExperimentSpec) -> Iterator[Pair]:
+def differed_before(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Iterator[ArmPair]:
     """Yields the pairs that already differed before the experiment (an A/A check)."""
-    mixture = mixture_for(spec.units, SURE)
+    mixture = mixture_for(spec.units, AA_TEST_ALPHA)
     for pair in pairs:
-        earlier = replace(pair, control=_earlier(pair.control), treated=_earlier(pair.treated))
+        earlier = replace(
+            pair,
+            control=_pre_experiment_values(pair.control),
+            treated=_pre_experiment_values(pair.treated),
+        )
         effect = _effect_of(earlier, paired=False)
-        if effect is not None and effect.p_value(mixture) < SURE:
+        if effect is not None and effect.p_value(mixture) < AA_TEST_ALPHA:
             yield pair
 
 
-def _earlier(measured: Measured) -> Measured:
+def _pre_experiment_values(measured: UnitValues) -> UnitValues:
     """The units whose value before the experiment is known, with that value."""
     if measured.before is None:
         return measured.take(np.empty(0, np.int64))
@@ -150,14 +154,18 @@ def _earlier(measured: Measured) -> Measured:
     return earlier.take(~np.isnan(measured.before))
 
 
-def course(pair: Pair, spec: ExperimentSpec, level: float) -> list[tuple[int, float, float, float]]:
+def effect_timeline(
+    pair: ArmPair, spec: ExperimentSpec, level: float
+) -> list[tuple[int, float, float, float]]:
     """The difference and its interval as they were at earlier times (UTC µs)."""
     mixture = mixture_for(spec.units, spec.alpha)
     times = np.concatenate([pair.control.known, pair.treated.known])
     if not len(times):
         return []
     points = []
-    for moment in np.unique(np.linspace(times.min(), times.max(), _MOMENTS).astype(np.int64)):
+    for moment in np.unique(
+        np.linspace(times.min(), times.max(), _TIMELINE_POINTS).astype(np.int64)
+    ):
         effect = _effect_of(pair.until(moment), spec.shadow)
         if effect is not None:
             low, high = effect.interval(mixture, level)
@@ -165,7 +173,7 @@ def course(pair: Pair, spec: ExperimentSpec, level: float) -> list[tuple[int, fl
     return points
 
 
-def _judge(pair: Pair, effect: Effect | None, mixture: float, level: float) -> Comparison:
+def _judge(pair: ArmPair, effect: Effect | None, mixture: float, level: float) -> Comparison:
     plain = Comparison(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
     if effect is None:
         return plain
@@ -184,24 +192,28 @@ def _judge(pair: Pair, effect: Effect | None, mixture: float, level: float) -> C
     )
 
 
-def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> Judgement:
+def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAssessment:
     """Judges an arm by its first metric, unless another one got worse."""
     primary, *others = comparisons
     regressions = [each for each in comparisons if each.verdict == WORSE]
     if primary.low is None:
         sizes = " and ".join(f"{n:,}" for n in primary.units)
         text = f"{control} and {arm} have {sizes} units with {primary.metric}"
-        text += f"; each needs {LEAST}"
-        return Judgement(arm, OPEN, f"Not enough data yet: {text}.")
+        text += f"; each needs {MIN_UNITS}"
+        return ArmAssessment(arm, OPEN, f"Not enough data yet: {text}.")
     if primary.verdict == OPEN and not regressions:
-        return Judgement(arm, OPEN, f"No difference found yet: with {arm}, {_between(primary)}.")
+        return ArmAssessment(
+            arm, OPEN, f"No difference found yet: with {arm}, {_describe_interval(primary)}."
+        )
     if primary.verdict == BETTER and not regressions:
         rest = ", and no other metric is known to be worse" if others else ""
-        return Judgement(arm, BETTER, f"{arm} is better: {_between(primary)}{rest}.")
-    return Judgement(arm, WORSE, f"{arm} is worse: {'; '.join(map(_between, regressions))}.")
+        return ArmAssessment(arm, BETTER, f"{arm} is better: {_describe_interval(primary)}{rest}.")
+    return ArmAssessment(
+        arm, WORSE, f"{arm} is worse: {'; '.join(map(_describe_interval, regressions))}."
+    )
 
 
-def _between(comparison: Comparison) -> str:
+def _describe_interval(comparison: Comparison) -> str:
     """Describes the confidence interval in words."""
     metric, low, high = comparison.metric, comparison.low, comparison.high
     assert low is not None

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from tondo.app.catalog.experiment_status import course_in
+from tondo.app.catalog.experiment_status import current_experiment_state
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.control.client import control
@@ -14,8 +14,8 @@ from tondo.app.control.service import apply_arguments
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.policy.statistics import Floats, mean_of
 from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment
-from tondo.app.experiments.service.comparing import LEAST
-from tondo.app.experiments.service.report import measured, units_by_arm, why_broken
+from tondo.app.experiments.service.comparing import MIN_UNITS
+from tondo.app.experiments.service.report import measure_arms, units_by_arm, why_broken
 from tondo.app.experiments.service.study import study_of
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
@@ -24,8 +24,8 @@ from tondo.app.installation.jobs.records import clear_record
 from tondo.app.models.service.versions import move_alias
 from tondo.features.values.naming import did_you_mean
 
-_WHO = "tondo experiment"
-LEAST_SHARE = 0.05
+_COMMAND = "tondo experiment"
+MIN_ARM_SHARE = 0.05
 """The minimum fraction of units per arm, so that misleading early results can be corrected."""
 _DRAWS = 10_000
 
@@ -44,7 +44,7 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
         stored = catalog.get("Experiment", name)
         spec, position = ExperimentSpec.model_validate(stored.resource.spec), catalog.position()
         deployment, served = deployment_of(spec.model, catalog.list("Deployment"))
-    arms, course = [each.name for each in spec.arms], course_in(stored)
+    arms, course = [each.name for each in spec.arms], current_experiment_state(stored)
     if arm not in arms:
         raise BadInput(f"{name} has no arm {arm!r}", did_you_mean(arm, arms, "arms"))
     if not course.began:
@@ -59,16 +59,16 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
         version = course.versions[index].version
         why = f"Experiment/{name}: {reason}"
         if isinstance(served.reference, str):
-            move_alias(platform, f"{served.family}:{version}", served.reference, why, _WHO)
+            move_alias(platform, f"{served.family}:{version}", served.reference, why, _COMMAND)
         elif served.reference != version:
             spec_data = {**deployment.resource.spec, "version": version}
             arguments = apply_arguments([replace(deployment.resource, spec=spec_data)], [])
             metadata = {"actor": whoami(), "planned_at": position, "reason": why}
-            with control(platform, _WHO) as commands:
+            with control(platform, _COMMAND) as commands:
                 commands.ask("apply", {**arguments, **metadata})
     why = f"decided for {arm} (version {version}): {reason}"
     data = {"order": "decide", "experiment": name, "arm": arm, "version": version, "reason": reason}
-    with control(platform, _WHO) as commands:
+    with control(platform, _COMMAND) as commands:
         commands.ask("end_experiment", {"name": name, "why": why, "data": data, "actor": whoami()})
     return {
         "experiment": name,
@@ -107,8 +107,8 @@ def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
     if problem:
         raise Conflict(problem, f"Run: tondo experiment report {name}")
     metric = study.spec.metrics[0]
-    values = measured(platform, study, exposures, metric)
-    if min(len(each.unit) for each in values) < LEAST:
+    values = measure_arms(platform, study, exposures, metric)
+    if min(len(each.unit) for each in values) < MIN_UNITS:
         return unchanged
     means, errors = np.array([mean_of(each.value, each.weight) for each in values]).T
     best = best_probabilities(means if metric.better == "higher" else -means, errors)
@@ -132,4 +132,4 @@ def best_probabilities(means: Floats, errors: Floats) -> Floats:
 
 def adapted_shares(best: Floats) -> Floats:
     """Returns each arm's fraction of the experiment's units. The fractions add up to 1."""
-    return LEAST_SHARE + (1 - LEAST_SHARE * len(best)) * best
+    return MIN_ARM_SHARE + (1 - MIN_ARM_SHARE * len(best)) * best

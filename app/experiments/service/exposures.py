@@ -17,7 +17,7 @@ from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CURRENT, SHADOW
 
-_BETWEEN = "\x1f"
+_KEY_SEPARATOR = "\x1f"
 """Separates the values in a unit's key. This control character does not occur in normal text."""
 
 
@@ -60,8 +60,8 @@ def exposures(
     logs = [log.filter(pc.is_valid(key)) for log, key in zip(logs, keys, strict=True)]
     coded = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()
     unit = np.asarray(coded.indices, dtype=np.int64)
-    arm = _joined([pc.index_in(log.column("arm"), pa.array(arms)) for log in logs])
-    at = _joined([log.column("at").cast(pa.int64()) for log in logs])
+    arm = _concat_ints([pc.index_in(log.column("arm"), pa.array(arms)) for log in logs])
+    at = _concat_ints([log.column("at").cast(pa.int64()) for log in logs])
     order = np.lexsort((at, unit))
     starts = np.unique(unit[order], return_index=True)[1]
     low, high = (each.reduceat(arm[order], starts) for each in (np.minimum, np.maximum))
@@ -83,10 +83,10 @@ def unit_keys(rows: pa.Table, types: Mapping[str, str]) -> pa.Array:
     """Returns each row's unit key as a string, or null if any of its values is null."""
     typed = (rows.column(name).cast(to_arrow(kind)) for name, kind in types.items())
     texts = [column.cast(pa.string()).combine_chunks() for column in typed]
-    return pc.binary_join_element_wise(*texts, _BETWEEN)
+    return pc.binary_join_element_wise(*texts, _KEY_SEPARATOR)
 
 
-def _joined(columns: Sequence[pa.ChunkedArray]) -> Ints:
+def _concat_ints(columns: Sequence[pa.ChunkedArray]) -> Ints:
     return np.concatenate([np.asarray(column, dtype=np.int64) for column in columns])
 
 
@@ -102,9 +102,9 @@ def scored_by_both(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
         pc.and_(pc.equal(log.column("arm"), SHADOW), pc.equal(log.column("version"), version))
         for log in logs
     ]
-    answered, scored = _chosen(ids, current), _chosen(ids, shadow)
+    answered, scored = _filter_values(ids, current), _filter_values(ids, shadow)
     both = [pc.and_(pc.is_in(each, answered), pc.is_in(each, scored)) for each in ids]
-    cut = _chosen(requests, [pc.and_not(*each) for each in zip(current, both, strict=True)])
+    cut = _filter_values(requests, [pc.and_not(*each) for each in zip(current, both, strict=True)])
     arms = [pc.or_(*each) for each in zip(current, shadow, strict=True)]
     rows = [log.filter(pc.and_(*masks)) for log, *masks in zip(logs, both, arms, strict=True)]
     return [_without_totals(log, cut) for log in rows if log.num_rows]
@@ -120,7 +120,9 @@ def _without_totals(log: pa.Table, requests: pa.Array) -> pa.Table:
     return log
 
 
-def _chosen(columns: Sequence[pa.ChunkedArray], masks: Sequence[pa.ChunkedArray]) -> pa.Array:
+def _filter_values(
+    columns: Sequence[pa.ChunkedArray], masks: Sequence[pa.ChunkedArray]
+) -> pa.Array:
     """The values of all columns where their masks are true."""
     chosen = (column.filter(mask) for column, mask in zip(columns, masks, strict=True))
     return pa.chunked_array(

@@ -11,7 +11,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.catalog.specs import OF_MODEL, QUALITY, MetricSpec
+from tondo.app.catalog.specs import MODEL_METRICS, QUALITY, MetricSpec
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.experiments.service.exposures import Exposures, unit_keys
@@ -20,19 +20,19 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.metrics import MEASURES, Outcomes
 from tondo.training.package.answer import Answer
 
-OF_LOG: Mapping[str, Callable[[Exposures], Floats]] = {
+LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
     "latency_ms": lambda answers: _numbers(answers, "latency_us") / 1_000,
     "degraded": lambda answers: np.sign(_numbers(answers, "degradation")),
 }
 """Metrics read from the prediction log: latency in ms, and whether a response was degraded."""
 
 
-Known = tuple[Answer, Ints, Outcomes]
+LabeledRows = tuple[Answer, Ints, Outcomes]
 """Log rows with a known outcome, as output type, row indices and outcomes."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Measured:
+class UnitValues:
     """A metric's value for each unit in one arm, ordered by unit number.
 
     ``before`` holds the values for an equally long period before the experiment, if available.
@@ -46,38 +46,38 @@ class Measured:
     before: Floats | None = None
     weight: Floats | None = None
 
-    def take(self, index: npt.NDArray[Any]) -> Measured:
+    def take(self, index: npt.NDArray[Any]) -> UnitValues:
         """Selects units by index or mask."""
         before, weight = (v if v is None else v[index] for v in (self.before, self.weight))
-        return Measured(self.unit[index], self.value[index], self.known[index], before, weight)
+        return UnitValues(self.unit[index], self.value[index], self.known[index], before, weight)
 
 
 def formula_of(metric: MetricSpec, kind: str) -> str:
     """Resolves a model metric's name. Raises BadInput if this output kind does not support it."""
-    names = [name for name in OF_MODEL if name in MEASURES[kind]]
+    names = [name for name in MODEL_METRICS if name in MEASURES[kind]]
     name = names[0] if names and metric.name == QUALITY else metric.name
     if name not in names:
-        hint = did_you_mean(name, [*names, *OF_LOG], "metrics without a table")
+        hint = did_you_mean(name, [*names, *LOG_METRICS], "metrics without a table")
         raise BadInput(f"metric {name} is not available for {kind!r} predictions", hint)
     return name
 
 
-def of_log(exposures: Exposures, metric: MetricSpec, arm: int, now: int) -> Measured:
+def log_metric_values(exposures: Exposures, metric: MetricSpec, arm: int, now: int) -> UnitValues:
     """Returns each unit's mean of a metric from the prediction log."""
-    rows = (exposures.arm == arm) & _followed(exposures, metric, now)
-    unit, value = unit_means(exposures.unit[rows], OF_LOG[metric.name](exposures)[rows])
-    return Measured(unit, value, exposures.since[unit] + metric.until_known)
+    rows = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
+    unit, value = unit_means(exposures.unit[rows], LOG_METRICS[metric.name](exposures)[rows])
+    return UnitValues(unit, value, exposures.since[unit] + metric.outcome_delay)
 
 
-def of_model(
+def model_metric_values(
     exposures: Exposures,
     metric: MetricSpec,
     arm: int,
     now: int,
-    labeled_rows: Sequence[Known],
-) -> Measured:
+    labeled_rows: Sequence[LabeledRows],
+) -> UnitValues:
     """Computes a model metric for each unit from its predictions with known outcomes."""
-    mask = (exposures.arm == arm) & _followed(exposures, metric, now)
+    mask = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
     for answer, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
@@ -89,12 +89,12 @@ def of_model(
         units.append(unit)
         values.append(np.array([np.nan if v is None else v for v in scores]))
     unit, value = unit_means(np.concatenate(units), np.concatenate(values))
-    return Measured(unit, value, exposures.since[unit] + metric.until_known)
+    return UnitValues(unit, value, exposures.since[unit] + metric.outcome_delay)
 
 
-def of_table(
+def table_metric_values(
     exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str], now: int
-) -> Measured:
+) -> UnitValues:
     """Computes each unit's metric from a lake table, before and after its first exposure."""
     unit, at, values = _events(exposures, metric, lake, types)
     ends = exposures.since + metric.within
@@ -104,7 +104,7 @@ def of_table(
         _per_unit(metric, unit[rows], values[rows], len(ends))[complete]
         for rows in ((age >= 0) & (age < metric.within), (age < 0) & (age >= -metric.within))
     )
-    return Measured(complete, value, ends[complete], before).take(~np.isnan(value))
+    return UnitValues(complete, value, ends[complete], before).take(~np.isnan(value))
 
 
 def _events(
@@ -140,10 +140,12 @@ def _per_unit(metric: MetricSpec, unit: Ints, values: Floats, units: int) -> Flo
     return np.where(rows > 0, total / np.maximum(rows, 1), np.nan)
 
 
-def _followed(exposures: Exposures, metric: MetricSpec, now: int) -> npt.NDArray[np.bool_]:
+def _in_complete_window(
+    exposures: Exposures, metric: MetricSpec, now: int
+) -> npt.NDArray[np.bool_]:
     """Returns a mask of the rows that fall in their unit's completed observation window."""
     since = exposures.since[exposures.unit]
-    return (exposures.at < since + metric.within) & (since + metric.until_known <= now)
+    return (exposures.at < since + metric.within) & (since + metric.outcome_delay <= now)
 
 
 def _numbers(exposures: Exposures, column: str) -> Floats:

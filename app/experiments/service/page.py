@@ -7,12 +7,12 @@ from pathlib import Path
 
 from tondo.app.experiments.results import ArmComparison, ExperimentReport
 from tondo.app.experiments.service.comparing import BETTER, BROKEN, WORSE
-from tondo.app.times import read_moment
+from tondo.app.times import parse_time
 from tondo.features.durations import DAY
-from tondo.training.evaluation_page.charts import Axis, Chart, Series, axis_of
+from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
 from tondo.training.evaluation_page.rendering import template
 
-_LOOKS = {BETTER: "good", WORSE: "bad", BROKEN: "bad"}
+_CSS_CLASSES = {BETTER: "good", WORSE: "bad", BROKEN: "bad"}
 
 
 class _ComparisonWithBar(ArmComparison):
@@ -31,7 +31,7 @@ def report_page(report: ExperimentReport) -> str:
     primary = report["metrics"][0]["metric"] if report["metrics"] else ""
     page = {
         **report,
-        "looks": _LOOKS,
+        "looks": _CSS_CLASSES,
         "rows": list(_with_bars(report["metrics"])),
         "segment_rows": list(_with_bars(report["segments"])),
         "charts": list(_charts(report, primary)),
@@ -60,7 +60,7 @@ def _with_bars(
 
 def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
     """Yields a chart per arm of the difference in the primary metric over time."""
-    start = read_moment(report["from"])
+    start = parse_time(report["from"])
     for arm, course in report["course"].items():
         if len(course) < 2:
             continue
@@ -70,7 +70,7 @@ def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
         yield Chart(
             f"{metric}: {arm} compared with the control",
             Axis("days since the first prediction", 0.0, days[-1]),
-            axis_of("difference", [0.0, *(y for _, y in low), *(y for _, y in high)]),
+            fit_axis("difference", [0.0, *(y for _, y in low), *(y for _, y in high)]),
             [
                 Series("difference", middle),
                 Series("confidence interval", [*low, *reversed(high)], "reference"),

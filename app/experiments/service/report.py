@@ -10,40 +10,45 @@ import pyarrow as pa
 
 from tondo.app.catalog.specs import MetricSpec
 from tondo.app.data.service.served_log import spine_of
-from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Ints, sample_ratio, shared_alpha
+from tondo.app.experiments.policy.statistics import (
+    SAMPLE_RATIO_ALPHA,
+    Ints,
+    sample_ratio,
+    shared_alpha,
+)
 from tondo.app.experiments.results import ExperimentArm, ExperimentReport
 from tondo.app.experiments.service.comparing import (
     BROKEN,
-    Judgement,
-    Pair,
+    ArmAssessment,
+    ArmPair,
     compare,
-    course,
     decide,
     differed_before,
+    effect_timeline,
 )
 from tondo.app.experiments.service.exposures import Exposures, unit_keys, unit_types
 from tondo.app.experiments.service.measures import (
-    OF_LOG,
-    Known,
-    Measured,
-    of_log,
-    of_model,
-    of_table,
+    LOG_METRICS,
+    LabeledRows,
+    UnitValues,
+    log_metric_values,
+    model_metric_values,
+    table_metric_values,
 )
 from tondo.app.experiments.service.study import Study, study_of
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.live_quality import known_outcomes
-from tondo.app.times import written
-from tondo.features.system.progress import Advance
+from tondo.app.times import format_time
+from tondo.features.system.progress import ProgressCallback
 
-_MOST_SEGMENTS = 20
-_MOST_MIXED = 0.01
+_MAX_SEGMENTS = 20
+_MAX_MIXED_FRACTION = 0.01
 
 
 def report(
     platform: Platform,
     name: str,
-    advance: Advance,
+    advance: ProgressCallback,
     until: int | None = None,
     segment: str = "",
 ) -> ExperimentReport:
@@ -58,7 +63,7 @@ def report(
     exposures = study.exposures(platform.lake())
     units = units_by_arm(study, exposures)
     problem = why_broken(study, exposures, units)
-    pairs: list[Pair] = []
+    pairs: list[ArmPair] = []
     if not problem:
         advance("measure", 1, 3)
         pairs = list(_pairs(platform, study, exposures))
@@ -70,8 +75,8 @@ def report(
     result: ExperimentReport = {
         "experiment": name,
         "model": study.spec.model,
-        "from": written(int(exposures.at.min())),
-        "until": written(study.now),
+        "from": format_time(int(exposures.at.min())),
+        "until": format_time(study.now),
         "arms": list(_arms(study, exposures, units)),
         "sampleRatio": ratio_of(study, exposures, units),
         "decisions": [],
@@ -80,7 +85,7 @@ def report(
         "course": {},
     }
     if problem:
-        result["decisions"] = [Judgement(arm, BROKEN, problem).data() for arm in study.others]
+        result["decisions"] = [ArmAssessment(arm, BROKEN, problem).data() for arm in study.others]
         return result
     advance("compare", 2, 3)
     parts = _segments(study, exposures, types) if segment else ()
@@ -95,26 +100,28 @@ def _arms(study: Study, exposures: Exposures, units: Sequence[int]) -> Iterator[
         yield {"arm": arm.name, "versions": versions, "units": units[index], "share": share}
 
 
-def _pairs(platform: Platform, study: Study, exposures: Exposures) -> Iterator[Pair]:
+def _pairs(platform: Platform, study: Study, exposures: Exposures) -> Iterator[ArmPair]:
     """The values of each metric in each arm, beside those of the control."""
     for metric in study.spec.metrics:
-        control, *others = measured(platform, study, exposures, metric)
+        control, *others = measure_arms(platform, study, exposures, metric)
         for arm, treated in zip(study.others, others, strict=True):
-            yield Pair(metric, arm, control, treated)
+            yield ArmPair(metric, arm, control, treated)
 
 
-def measured(
+def measure_arms(
     platform: Platform, study: Study, exposures: Exposures, metric: MetricSpec
-) -> list[Measured]:
+) -> list[UnitValues]:
     """Returns a metric's values per arm, omitting units that may have seen several arms."""
     arms = range(len(study.spec.arms))
     if metric.table:
-        values = [of_table(exposures, metric, platform.lake(), study.types, study.now)] * len(arms)
-    elif metric.name in OF_LOG:
-        values = [of_log(exposures, metric, arm, study.now) for arm in arms]
+        values = [
+            table_metric_values(exposures, metric, platform.lake(), study.types, study.now)
+        ] * len(arms)
+    elif metric.name in LOG_METRICS:
+        values = [log_metric_values(exposures, metric, arm, study.now) for arm in arms]
     else:
-        outcomes = list(_known(platform, study, exposures, metric.within))
-        values = [of_model(exposures, metric, arm, study.now, outcomes) for arm in arms]
+        outcomes = list(_labeled_rows(platform, study, exposures, metric.within))
+        values = [model_metric_values(exposures, metric, arm, study.now, outcomes) for arm in arms]
     if study.spec.shadow:
         return values
     by_arm = [each.take(exposures.assigned[each.unit] == arm) for arm, each in enumerate(values)]
@@ -127,7 +134,9 @@ def measured(
     return [replace(each, weight=1 / shares[each.unit, arm]) for arm, each in enumerate(stable)]
 
 
-def _known(platform: Platform, study: Study, exposures: Exposures, within: int) -> Iterator[Known]:
+def _labeled_rows(
+    platform: Platform, study: Study, exposures: Exposures, within: int
+) -> Iterator[LabeledRows]:
     """Yields the rows with a known outcome, indexed across all logs."""
     assert study.model is not None
     offset = 0
@@ -138,7 +147,10 @@ def _known(platform: Platform, study: Study, exposures: Exposures, within: int) 
 
 
 def _with_comparisons(
-    result: ExperimentReport, study: Study, pairs: Sequence[Pair], parts: Sequence[tuple[str, Ints]]
+    result: ExperimentReport,
+    study: Study,
+    pairs: Sequence[ArmPair],
+    parts: Sequence[tuple[str, Ints]],
 ) -> ExperimentReport:
     metrics = compare(pairs, study.spec)
     first = study.spec.metrics[0].name
@@ -152,7 +164,9 @@ def _with_comparisons(
         "decisions": [decision.data() for decision in decisions],
         "metrics": [each.data() for each in metrics],
         "segments": [each.data() for each in segments],
-        "course": {p.arm: course(p, study.spec, level) for p in pairs if p.metric.name == first},
+        "course": {
+            p.arm: effect_timeline(p, study.spec, level) for p in pairs if p.metric.name == first
+        },
     }
 
 
@@ -167,7 +181,7 @@ def _segments(
     coded = values.take(pa.array(exposures.first)).dictionary_encode()
     codes = np.asarray(coded.indices.fill_null(-1), dtype=np.int64)
     count = np.bincount(codes[codes >= 0], minlength=len(coded.dictionary))
-    for code in np.argsort(-count, kind="stable")[:_MOST_SEGMENTS].tolist():
+    for code in np.argsort(-count, kind="stable")[:_MAX_SEGMENTS].tolist():
         yield f"{name}={coded.dictionary[code]}", np.flatnonzero(codes == code)
 
 
@@ -192,9 +206,9 @@ def why_broken(study: Study, exposures: Exposures, units: Sequence[int]) -> str:
     if ratio is None:
         return ""
     mixed = float(np.mean(exposures.assigned < 0))
-    if mixed > _MOST_MIXED:
+    if mixed > _MAX_MIXED_FRACTION:
         return f"The assignment is broken: several arms served {mixed:.1%} of the units."
-    if ratio < BROKEN_BELOW:
+    if ratio < SAMPLE_RATIO_ALPHA:
         arms = zip(study.spec.arms, units, strict=True)
         counts = ", ".join(f"{arm.name} has {count:,} units" for arm, count in arms)
         return (

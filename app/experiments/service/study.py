@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from tondo.app.catalog.experiment_status import Course, course_in
+from tondo.app.catalog.experiment_status import ExperimentState, current_experiment_state
 from tondo.app.catalog.served_models import deployment_of
-from tondo.app.catalog.specs import OF_LOG, ExperimentSpec, MetricSpec
+from tondo.app.catalog.specs import LOG_METRICS, ExperimentSpec, MetricSpec
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.experiments.policy.arms import labels_of
@@ -18,17 +18,17 @@ from tondo.app.experiments.policy.statistics import Floats, Ints
 from tondo.app.experiments.service.exposures import Exposures, exposures, scored_by_both, unit_types
 from tondo.app.experiments.service.measures import formula_of
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.package import load_package
 from tondo.training.package.answer import EMBEDDING
 
-_LOGGED = (
+_LOG_COLUMNS = (
     *("request_id", "row", "version", "arm", "at", "entities", "request", "prediction"),
     *("latency_us", "degradation"),
 )
@@ -45,7 +45,7 @@ class Study:
     spec: ExperimentSpec
     family: str
     plan: ServicePlan
-    course: Course
+    course: ExperimentState
     now: int
     model: CanvasModel | None = None
 
@@ -86,12 +86,12 @@ class Study:
             Condition("arm", "in", arms),
         ]
         tables = tables_of(lake, table_name(self.family))
-        scans = (lake.scan(table, columns=_LOGGED, where=where) for table in tables)
+        scans = (lake.scan(table, columns=_LOG_COLUMNS, where=where) for table in tables)
         logs = [log for log in scans if log.num_rows]
         if self.spec.shadow:
             logs = scored_by_both(logs, self.course.versions[1].version)
         if not logs:
-            raise _nothing_yet(self.name)
+            raise _no_predictions_error(self.name)
         return exposures(logs, arms, self.types, self.plan, bool(self.course.adapted))
 
 
@@ -102,17 +102,24 @@ def study_of(platform: Platform, name: str, until: int | None) -> Study:
     """
     with platform.catalog() as catalog:
         stored = catalog.get("Experiment", name)
-        spec, course = ExperimentSpec.model_validate(stored.resource.spec), course_in(stored)
+        spec, course = (
+            ExperimentSpec.model_validate(stored.resource.spec),
+            current_experiment_state(stored),
+        )
         served = deployment_of(spec.model, catalog.list("Deployment"))[1]
         service = catalog.get("ModelFamily", served.family).resource.spec["service"]
     if not course.began:
-        raise _nothing_yet(name)
+        raise _no_predictions_error(name)
     library, now = platform.library(), platform.clock.now()
     times = {source.table: source.event_time for source in library.sources()}
-    needs_model = any(not metric.table and metric.name not in OF_LOG for metric in spec.metrics)
-    model = own_model(platform, model_file(platform, served.family)) if needs_model else None
+    needs_model = any(
+        not metric.table and metric.name not in LOG_METRICS for metric in spec.metrics
+    )
+    model = (
+        load_project_model(platform, model_file(platform, served.family)) if needs_model else None
+    )
     kind = EMBEDDING if served.part else model.answer_kind if model else ""
-    metrics = tuple(_complete(metric, times, kind) for metric in spec.metrics)
+    metrics = tuple(_fill_defaults(metric, times, kind) for metric in spec.metrics)
     if served.part:  # a part's feature plan is stored only in its package
         digest = course.versions[0].digest
         plan = load_package(platform.artifacts().path(digest), digest).plan
@@ -129,21 +136,23 @@ def study_of(platform: Platform, name: str, until: int | None) -> Study:
     )
 
 
-def _nothing_yet(name: str) -> NotFound:
+def _no_predictions_error(name: str) -> NotFound:
     return NotFound(
         f"no predictions have been logged for Experiment/{name} yet",
         f"Check that it is running: tondo why Experiment/{name}",
     )
 
 
-def _complete(metric: MetricSpec, times: Mapping[str, str], kind: str) -> MetricSpec:
+def _fill_defaults(metric: MetricSpec, times: Mapping[str, str], kind: str) -> MetricSpec:
     """Fills in a table metric's time column, or whether higher is better for other metrics.
 
     ``kind`` is the model's output kind.
     """
     if not metric.table:
-        name = metric.name if metric.name in OF_LOG else formula_of(metric, kind)
-        return metric.model_copy(update={"better": "higher" if name in RISING else "lower"})
+        name = metric.name if metric.name in LOG_METRICS else formula_of(metric, kind)
+        return metric.model_copy(
+            update={"better": "higher" if name in HIGHER_IS_BETTER else "lower"}
+        )
     if metric.time:
         return metric
     if metric.table not in times:

@@ -30,11 +30,11 @@ _SECRETS = (
 )
 _URL_PATH = re.compile(r"(https?://[^\s/?]+)[/?]\S+")
 """The path of a webhook's URL is its secret."""
-_LONGEST_TEXT, _LONGEST_REASON = 4_000, 300
+_MAX_TEXT_LENGTH, _MAX_REASON_BYTES = 4_000, 300
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class AuditChange:
     """An audit log entry: the actor, action, target, time (UTC µs) and outcome.
 
     ``kind`` is empty for a model. ``count`` is the number of identical attempts that the entry
@@ -52,12 +52,12 @@ class Change:
     count: int = 1
     format: int = 1
 
-    def as_failure(self) -> Change:
+    def as_failure(self) -> AuditChange:
         """Converts an entry whose action ends with " failed", and whose ``what`` is the reason."""
         action = self.action.removesuffix(FAILED_SUFFIX)
         return replace(self, action=action, outcome=FAILED, what="", reason=self.what)
 
-    def cleaned(self) -> Change:
+    def sanitize(self) -> AuditChange:
         """Returns a copy that is safe to store: no secrets, row values or control characters."""
         reason = _URL_PATH.sub(r"\1/***", _clean(without_any_values(self.reason)))
         return replace(
@@ -65,7 +65,7 @@ class Change:
             actor=_clean(self.actor),
             name=_clean(self.name),
             what=_clean(self.what),
-            reason=shortened(reason, _LONGEST_REASON),
+            reason=truncate_utf8(reason, _MAX_REASON_BYTES),
             format=FORMAT,
         )
 
@@ -82,13 +82,13 @@ def reason_for(error: BaseException) -> str:
     return error.what if isinstance(error, TondoError) else type(error).__name__
 
 
-def shortened(text: str, size: int) -> str:
+def truncate_utf8(text: str, size: int) -> str:
     """Truncates a string to at most ``size`` UTF-8 bytes."""
     return text.encode()[:size].decode(errors="ignore")
 
 
 def _clean(text: str) -> str:
-    text = text[:_LONGEST_TEXT]
+    text = text[:_MAX_TEXT_LENGTH]
     for pattern, replacement in _SECRETS:
         text = pattern.sub(replacement, text)
     return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)

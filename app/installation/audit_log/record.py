@@ -32,7 +32,7 @@ from tondo.app.installation.audit_log.entries import (
     INTERRUPTED,
     REFUSED,
     RUNNING,
-    Change,
+    AuditChange,
     outcome_of,
     reason_for,
 )
@@ -40,7 +40,7 @@ from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, reque
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.work import Desk
+from tondo.app.installation.jobs.work import OperationStore
 from tondo.features.system.files import atomic_write
 from tondo.genai_gateway.records.chain import chained_line, last_line
 from tondo.serving.refusals import Refusal
@@ -51,8 +51,8 @@ MLFLOW = "MLflow"
 """The entry kind for MLflow objects, whose names start with ``<project>/``."""
 current_work: ContextVar[str] = ContextVar("tondo_work", default="")
 """The id of the cancelable background job that this process is running."""
-_KILLED = "its process was killed, or its machine went down"
-_RECORDED = "_is_in_audit_log"
+_KILLED_REASON = "its process was killed, or its machine went down"
+_RECORDED_ATTRIBUTE = "_is_in_audit_log"
 _log = logging.getLogger("tondo.record")
 
 
@@ -68,22 +68,22 @@ class Attempt:
     result: str = ""
 
 
-def put_on_record(
+def record_change(
     platform: Platform, kind: str, name: str, action: str, what: str = "", actor: str = ""
 ) -> None:
     """Records a change that has been made. Raises Unavailable if it cannot, as on a full disk.
 
     An ``action`` that ends with " failed" records a failure, with ``what`` as its reason.
     """
-    change = Change(platform.clock.now(), actor or whoami(), action, kind, name, what, DONE)
+    change = AuditChange(platform.clock.now(), actor or whoami(), action, kind, name, what, DONE)
     if action.endswith(FAILED_SUFFIX):
         change = change.as_failure()
-    with _or_unavailable(platform, f"{action} {name}"), _locked(platform) as log:
-        log.append([change.cleaned()])
+    with _translate_os_errors(platform, f"{action} {name}"), _lock_log(platform) as log:
+        log.append([change.sanitize()])
 
 
 @contextmanager
-def on_record(
+def audit_attempt(
     platform: Platform,
     kind: str,
     name: str,
@@ -99,12 +99,14 @@ def on_record(
     ``required=False`` that is only a warning, for what must always be possible, such as a backup.
     With ``is_sensitive``, only the type of an error is recorded: its text may have personal data.
     """
-    change = Change(platform.clock.now(), whoami(), action, kind, name, what, RUNNING).cleaned()
-    attempt, path = Attempt(), _attempts(platform.home) / f"{uuid4().hex}.{current_work.get()}"
+    change = AuditChange(
+        platform.clock.now(), whoami(), action, kind, name, what, RUNNING
+    ).sanitize()
+    attempt, path = Attempt(), _attempts_dir(platform.home) / f"{uuid4().hex}.{current_work.get()}"
     with ExitStack() as stack:
         descriptor = None
         try:
-            with _or_unavailable(platform, f"{action} {name}"), _locked(platform) as log:
+            with _translate_os_errors(platform, f"{action} {name}"), _lock_log(platform) as log:
                 descriptor = log.begin(path, change, stack)
         except Unavailable as error:
             if required:
@@ -121,19 +123,21 @@ def on_record(
             if descriptor is not None:
                 what = ", ".join(filter(None, (change.what, attempt.result)))
                 entry = replace(change, what=what, outcome=attempt.outcome, reason=attempt.reason)
-                _end(platform, path, descriptor, entry.cleaned())
+                _finish_attempt(platform, path, descriptor, entry.sanitize())
 
 
-def try_on_record(platform: Platform, kind: str, name: str, action: str, what: str = "") -> None:
-    """Like ``put_on_record``, but only warns if the change cannot be recorded."""
+def try_record_change(
+    platform: Platform, kind: str, name: str, action: str, what: str = ""
+) -> None:
+    """Like ``record_change``, but only warns if the change cannot be recorded."""
     try:
-        put_on_record(platform, kind, name, action, what)
+        record_change(platform, kind, name, action, what)
     except Unavailable as error:
         _log.warning("%s", error.what)
 
 
 @contextmanager
-def failure_on_record(
+def audit_failures(
     platform: Platform, kind: str, name: str, action: str, what: str = ""
 ) -> Iterator[None]:
     """Records the block only if it fails, for changes whose success leaves its own entry."""
@@ -151,13 +155,13 @@ def record_failure(
     if is_recorded(error) or not platform.home.root.exists():
         return
     outcome, reason = outcome_of(error), reason_for(error)
-    change = Change(platform.clock.now(), whoami(), action, kind, name, what, outcome, reason)
+    change = AuditChange(platform.clock.now(), whoami(), action, kind, name, what, outcome, reason)
     try:
-        with _locked(platform) as log:
-            log.append_limited([(change.cleaned(), "")])
+        with _lock_log(platform) as log:
+            log.append_limited([(change.sanitize(), "")])
         mark_recorded(error)
     except OSError as problem:
-        _log.warning("%s %s is not in the audit log: %s", action, change.cleaned().name, problem)
+        _log.warning("%s %s is not in the audit log: %s", action, change.sanitize().name, problem)
 
 
 def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
@@ -166,23 +170,25 @@ def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None
     for (actor, interface, path, what, reason, is_denied), count in refusals.items():
         outcome = REFUSED if is_denied else FAILED
         action = request_action(outcome)
-        change = Change(now, actor, action, ACCESS, path, what, outcome, reason, count)
-        changes.append((change.cleaned(), interface))
-    with _or_unavailable(platform, "refused requests"), _locked(platform) as log:
+        change = AuditChange(now, actor, action, ACCESS, path, what, outcome, reason, count)
+        changes.append((change.sanitize(), interface))
+    with _translate_os_errors(platform, "refused requests"), _lock_log(platform) as log:
         log.append_limited(changes)
 
 
 def mark_recorded(error: BaseException) -> None:
     """Tells outer layers that the audit log has this error already."""
-    setattr(error, _RECORDED, True)
+    setattr(error, _RECORDED_ATTRIBUTE, True)
 
 
 def is_recorded(error: BaseException | None) -> bool:
     """Returns whether this error or one of its causes is already in the audit log."""
-    return error is not None and (hasattr(error, _RECORDED) or is_recorded(error.__cause__))
+    return error is not None and (
+        hasattr(error, _RECORDED_ATTRIBUTE) or is_recorded(error.__cause__)
+    )
 
 
-def settle(platform: Platform, *, is_final: bool = False) -> list[Change]:
+def flush_audit_log(platform: Platform, *, is_final: bool = False) -> list[AuditChange]:
     """Writes interrupted attempts and past hours' repeat counts; returns the pending entries.
 
     Running attempts and this hour's repeated refusals stay pending. Pass ``is_final`` at shutdown
@@ -191,7 +197,7 @@ def settle(platform: Platform, *, is_final: bool = False) -> list[Change]:
     return _snapshot(platform, is_final)[1]
 
 
-def recorded_changes(platform: Platform) -> Iterator[Change]:
+def recorded_changes(platform: Platform) -> Iterator[AuditChange]:
     """The lines of the log in the order in which they were written, then the pending entries."""
     end, pending = _snapshot(platform)
     for position, _, change in lines_after(platform.home, 0):
@@ -201,7 +207,7 @@ def recorded_changes(platform: Platform) -> Iterator[Change]:
     yield from pending
 
 
-def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, Change]]:
+def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, AuditChange]]:
     """Yields the end offset, hash and entry for each line after a byte offset."""
     with suppress(FileNotFoundError), home.changes.open("rb") as file:
         file.seek(position)
@@ -210,17 +216,17 @@ def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, Change]]:
                 return  # it is being written, or a crash left half of it
             position += len(line)
             data = orjson.loads(line)
-            yield position, data["hash"], Change(**data["record"])
+            yield position, data["hash"], AuditChange(**data["record"])
 
 
-class _Log:
+class _AuditWriter:
     """The log and its pending entries, while this process has the lock. Methods raise OSError."""
 
     def __init__(self, platform: Platform, descriptor: int) -> None:
         self._platform, self._descriptor = platform, descriptor
         self._hash, self.end = last_line(descriptor)
 
-    def append(self, changes: Iterable[Change]) -> None:
+    def append(self, changes: Iterable[AuditChange]) -> None:
         """Appends all of the entries durably, or none."""
         latest, data = self._hash, bytearray()
         for change in changes:
@@ -236,7 +242,7 @@ class _Log:
         self._hash, self.end = latest, self.end + len(data)
 
     def append_limited(
-        self, changes: Iterable[tuple[Change, str]], *, is_final: bool = False
+        self, changes: Iterable[tuple[AuditChange, str]], *, is_final: bool = False
     ) -> None:
         """Appends or counts entries, each with its interface; see ``RefusalLimits``."""
         limits = _read_limits(self._platform.home)
@@ -252,7 +258,7 @@ class _Log:
                 temporary.write_bytes(after)
                 self.append(lines)
 
-    def begin(self, path: Path, change: Change, held: ExitStack) -> int:
+    def begin(self, path: Path, change: AuditChange, held: ExitStack) -> int:
         """Stores a running attempt, and returns its file, which is locked until ``held`` ends."""
         self.append_abandoned()
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -271,19 +277,19 @@ class _Log:
 
 
 @contextmanager
-def _locked(platform: Platform) -> Iterator[_Log]:
+def _lock_log(platform: Platform) -> Iterator[_AuditWriter]:
     platform.home.make()
     platform.home.changes.parent.mkdir(exist_ok=True)
     descriptor = os.open(platform.home.changes, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield _Log(platform, descriptor)
+        yield _AuditWriter(platform, descriptor)
     finally:
         os.close(descriptor)
 
 
 @contextmanager
-def _or_unavailable(platform: Platform, subject: str) -> Iterator[None]:
+def _translate_os_errors(platform: Platform, subject: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -292,10 +298,10 @@ def _or_unavailable(platform: Platform, subject: str) -> Iterator[None]:
         raise Unavailable(message, "Nothing was changed. Free some disk space.") from error
 
 
-def _end(platform: Platform, path: Path, descriptor: int, change: Change) -> None:
+def _finish_attempt(platform: Platform, path: Path, descriptor: int, change: AuditChange) -> None:
     """Moves an attempt into the log. Never raises, because its outcome stands either way."""
     try:
-        with _locked(platform) as log:
+        with _lock_log(platform) as log:
             if change.outcome == REFUSED:
                 log.append_limited([(change, "")])
             else:
@@ -307,12 +313,12 @@ def _end(platform: Platform, path: Path, descriptor: int, change: Change) -> Non
             _write_state(descriptor, change)  # for the next user of the log
 
 
-def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[Change]]:
+def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[AuditChange]]:
     """Flushes the log; returns its end offset (None if unknown) and the pending entries."""
-    if not (_attempts(platform.home).parent.exists() and platform.home.changes.exists()):
+    if not (_attempts_dir(platform.home).parent.exists() and platform.home.changes.exists()):
         return None, []
     try:
-        with _locked(platform) as log:
+        with _lock_log(platform) as log:
             log.append_abandoned()
             log.append_limited([], is_final=is_final)
             return log.end, _pending(platform.home)
@@ -320,14 +326,14 @@ def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, l
         return None, _pending(platform.home)
 
 
-def _pending(home: Home) -> list[Change]:
+def _pending(home: Home) -> list[AuditChange]:
     attempts = [change for _, change, _ in _open_attempts(home) if change]
     return [*attempts, *_read_limits(home).pending()]
 
 
-def _open_attempts(home: Home) -> Iterator[tuple[Path, Change | None, bool]]:
+def _open_attempts(home: Home) -> Iterator[tuple[Path, AuditChange | None, bool]]:
     """Each attempt's file, its entry if that was written fully, and whether a process holds it."""
-    for path in sorted(_attempts(home).glob("*")):
+    for path in sorted(_attempts_dir(home).glob("*")):
         with path.open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -335,17 +341,17 @@ def _open_attempts(home: Home) -> Iterator[tuple[Path, Change | None, bool]]:
             except BlockingIOError:
                 is_held = True
             states = file.read().split(b"\n")[:-1]
-        change = Change(**orjson.loads(states[-1])) if states else None
+        change = AuditChange(**orjson.loads(states[-1])) if states else None
         if change and change.outcome == RUNNING and not is_held:
             work = path.name.partition(".")[2]
-            if work and Desk(home.work).was_cancelled(work):
+            if work and OperationStore(home.work).was_cancelled(work):
                 change = replace(change, outcome=CANCELLED)
             else:
-                change = replace(change, outcome=INTERRUPTED, reason=_KILLED)
+                change = replace(change, outcome=INTERRUPTED, reason=_KILLED_REASON)
         yield path, change, is_held
 
 
-def _write_state(descriptor: int, change: Change) -> None:
+def _write_state(descriptor: int, change: AuditChange) -> None:
     line = orjson.dumps(change) + b"\n"
     if os.write(descriptor, line) < len(line):
         raise OSError("no space left on device")
@@ -359,7 +365,7 @@ def _read_limits(home: Home) -> RefusalLimits:
         return RefusalLimits()
 
 
-def _attempts(home: Home) -> Path:
+def _attempts_dir(home: Home) -> Path:
     return home.run / "audit" / "attempts"
 
 

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field, replace
 
 import orjson
 
-from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, Change, shortened
+from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, AuditChange, truncate_utf8
 from tondo.features.durations import DAY, HOUR
 from tondo.serving.refusals import OTHERS, UNKNOWN
 
 MOST_PER_DAY = 500
-_LONGEST = 200
+_MAX_FIELD_BYTES = 200
 
 
 @dataclass(slots=True)
@@ -31,39 +31,44 @@ class RefusalLimits:
 
     hour: int = 0
     used: Counter[str] = field(default_factory=Counter)
-    repeats: dict[Change, Change] = field(default_factory=dict)
+    repeats: dict[AuditChange, AuditChange] = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, data: bytes) -> RefusalLimits:
         """Reads what ``to_json`` wrote. Raises ValueError, KeyError or TypeError for other data."""
         state = orjson.loads(data)
-        repeats = (Change(**each) for each in state["repeats"])
-        return cls(state["hour"], Counter(state["used"]), {_kind(each): each for each in repeats})
+        repeats = (AuditChange(**each) for each in state["repeats"])
+        return cls(
+            state["hour"], Counter(state["used"]), {_dedup_key(each): each for each in repeats}
+        )
 
     def to_json(self) -> bytes:
         """Serializes the state."""
         repeats = [*self.repeats.values()]
         return orjson.dumps({"hour": self.hour, "used": dict(self.used), "repeats": repeats})
 
-    def add(self, change: Change, interface: str) -> list[Change]:
+    def add(self, change: AuditChange, interface: str) -> list[AuditChange]:
         """Counts a refused or failed attempt, and returns the lines to write now."""
-        name, what = shortened(change.name, _LONGEST), shortened(change.what, _LONGEST)
+        name, what = (
+            truncate_utf8(change.name, _MAX_FIELD_BYTES),
+            truncate_utf8(change.what, _MAX_FIELD_BYTES),
+        )
         change = replace(change, name=name, what=what)
         # Anonymous callers share a quota per interface, so flooding one does not hide the others.
         caller = f"{UNKNOWN} {interface}" if change.actor == UNKNOWN else change.actor
-        if _kind(change) not in self.repeats:
+        if _dedup_key(change) not in self.repeats:
             if self.used[caller] < MOST_PER_DAY:
                 self.used[caller] += 1
             else:
                 change = _without_details(change, interface)
-        kind = _kind(change)
+        kind = _dedup_key(change)
         if kind not in self.repeats:
             self.repeats[kind] = replace(change, count=0)
             return [change]
         self.repeats[kind] = replace(change, count=self.repeats[kind].count + change.count)
         return []
 
-    def advance(self, now: int) -> list[Change]:
+    def advance(self, now: int) -> list[AuditChange]:
         """Rolls over to a new hour or day when due, and returns the lines to write now."""
         if now // HOUR == self.hour:
             return []
@@ -73,11 +78,11 @@ class RefusalLimits:
         self.hour, self.repeats = now // HOUR, {}
         return lines
 
-    def pending(self) -> list[Change]:
+    def pending(self) -> list[AuditChange]:
         """The repeats that are not written yet."""
         return [change for change in self.repeats.values() if change.count]
 
-    def take_pending(self) -> list[Change]:
+    def take_pending(self) -> list[AuditChange]:
         """Returns the repeats before their hour has ended, and counts from zero again."""
         lines = self.pending()
         self.repeats = {kind: replace(each, count=0) for kind, each in self.repeats.items()}
@@ -89,11 +94,11 @@ def request_action(outcome: str) -> str:
     return "refuse" if outcome == REFUSED else "request"
 
 
-def _kind(change: Change) -> Change:
+def _dedup_key(change: AuditChange) -> AuditChange:
     return replace(change, at=0, count=0)
 
 
-def _without_details(change: Change, interface: str) -> Change:
+def _without_details(change: AuditChange, interface: str) -> AuditChange:
     what, action = interface if change.actor == UNKNOWN else "", request_action(change.outcome)
     reason = f"more than {MOST_PER_DAY} different requests today"
     return replace(change, action=action, kind=ACCESS, name=OTHERS, what=what, reason=reason)

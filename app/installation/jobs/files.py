@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import AppError, TondoError
-from tondo.features.system.boundary import summary_of, wrapped
+from tondo.features.system.boundary import summary_of, wrap_error
 from tondo.features.system.files import atomic_write
 
 _RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
@@ -17,7 +17,7 @@ _RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
 
 def write_progress(folder: Path, step: str, done: int, total: int) -> None:
     """Reports the current step, how much of it is done, and the total."""
-    write_whole(folder / _PROGRESS, [step, done, total])
+    write_json_atomically(folder / _PROGRESS, [step, done, total])
 
 
 def latest_progress(folder: Path) -> tuple[str, int, int] | None:
@@ -31,7 +31,7 @@ def latest_progress(folder: Path) -> tuple[str, int, int] | None:
 
 def write_result(folder: Path, result: object) -> None:
     """Writes a successful job's result."""
-    write_whole(folder / _RESULT, result)
+    write_json_atomically(folder / _RESULT, result)
 
 
 def read_result(folder: Path) -> Any:
@@ -41,11 +41,11 @@ def read_result(folder: Path) -> Any:
 
 def write_error(folder: Path, error: BaseException) -> TondoError:
     """Writes a failed job's error, and returns it as a TondoError."""
-    failure = wrapped(error) if isinstance(error, Exception) else AppError(summary_of(error))
+    failure = wrap_error(error) if isinstance(error, Exception) else AppError(summary_of(error))
     # A wrapped error has a class that only this process knows.
     kind = type(failure) if failure is error else AppError
     folder.mkdir(parents=True, exist_ok=True)
-    write_whole(folder / _ERROR, [kind.__name__, failure.what, failure.hint])
+    write_json_atomically(folder / _ERROR, [kind.__name__, failure.what, failure.hint])
     return failure
 
 
@@ -59,17 +59,17 @@ def read_error(folder: Path) -> TondoError | None:
 
 def error_of(kind: str, what: str, hint: str) -> TondoError:
     """Reconstructs an error that was raised in another process."""
-    kinds = {each.__name__: each for each in _below(TondoError)}
+    kinds = {each.__name__: each for each in _subclasses(TondoError)}
     return kinds.get(kind, AppError)(what, hint)
 
 
-def write_whole(path: Path, data: object) -> None:
+def write_json_atomically(path: Path, data: object) -> None:
     """Writes a JSON file atomically."""
     with atomic_write(path) as temporary:
         temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
-def _below(kind: type[TondoError]) -> Iterator[type[TondoError]]:
+def _subclasses(kind: type[TondoError]) -> Iterator[type[TondoError]]:
     for subclass in kind.__subclasses__():
         yield subclass
-        yield from _below(subclass)
+        yield from _subclasses(subclass)

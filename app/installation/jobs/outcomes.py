@@ -12,8 +12,10 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.jobs import ray_jobs
 
-_KILLS = (signal.SIGKILL, signal.SIGTERM)
-_TRANSIENT = frozenset({None, os.EX_TEMPFAIL, *(-n for n in _KILLS), *(128 + n for n in _KILLS)})
+_KILL_SIGNALS = (signal.SIGKILL, signal.SIGTERM)
+_TRANSIENT_EXIT_CODES = frozenset(
+    {None, os.EX_TEMPFAIL, *(-n for n in _KILL_SIGNALS), *(128 + n for n in _KILL_SIGNALS)}
+)
 """Retryable exit codes. None means that the job never started or Ray lost its supervisor."""
 
 
@@ -45,4 +47,4 @@ def outcome(cluster: Cluster, job: str) -> Outcome | None:
     details = orjson.loads(body) if status == 200 else None
     if details is None or details["status"] == "STOPPED":
         return Outcome(failure, transient=True, was_stopped=True)
-    return Outcome(failure, transient=details.get("driver_exit_code") in _TRANSIENT)
+    return Outcome(failure, transient=details.get("driver_exit_code") in _TRANSIENT_EXIT_CODES)

@@ -21,7 +21,7 @@ CHORES = ("check", "experiment", "maintain", "materialize", "monitor", "rollout"
 """The kinds of the platform's background jobs, whose ids are ``KIND-SUBJECT``."""
 RESERVED = frozenset({_CHORE, PARENT, "job_submission_id"})
 """Fields in the metadata that users may not set."""
-_ENDED = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
+_TERMINAL_STATES = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
 
 
 def chosen_id(ray_id: str) -> str:
@@ -44,7 +44,7 @@ def client(cluster: Cluster) -> Any:
 
 
 @contextmanager
-def _asking(cluster: Cluster, subject: str) -> Iterator[Any]:
+def _job_api(cluster: Cluster, subject: str) -> Iterator[Any]:
     """Ray's job client. Raises NotFound for an unknown job, Unavailable for any other failure."""
     jobs = client(cluster)
     try:
@@ -87,7 +87,7 @@ def submit(
 
     priority = ["nice", "-n", str(niceness)] if niceness else []
     command = shlex.join([*priority, sys.executable, "-m", module, *arguments])
-    with _asking(cluster, f"job {name}") as jobs:
+    with _job_api(cluster, f"job {name}") as jobs:
         job_id: str = jobs.submit_job(
             entrypoint=command,
             submission_id=name,
@@ -102,40 +102,42 @@ def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
 
     Raises AppError with the end of its log if it failed.
     """
-    for _ in _polls(cluster, job):
+    for _ in _poll(cluster, job):
         tick()  # not in _polls, which would blame its errors on the dashboard
 
 
-def _polls(cluster: Cluster, job: str) -> Iterator[None]:
-    with _asking(cluster, f"job {job}") as jobs:
-        while (state := jobs.get_job_status(job).value) not in _ENDED:
+def _poll(cluster: Cluster, job: str) -> Iterator[None]:
+    with _job_api(cluster, f"job {job}") as jobs:
+        while (state := jobs.get_job_status(job).value) not in _TERMINAL_STATES:
             yield
             time.sleep(_POLL_SECONDS)
         if state != "SUCCEEDED":
-            raise _failed(job, state, jobs.get_job_logs(job))
+            raise _error_from_log(job, state, jobs.get_job_logs(job))
 
 
 def failure(cluster: Cluster, job: str) -> str | None:
     """Returns a job's failure message, "" if it succeeded, or None if it is unfinished."""
-    with suppress(NotFound), _asking(cluster, f"job {job}") as jobs:
-        if (state := jobs.get_job_status(job).value) not in _ENDED:
+    with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
+        if (state := jobs.get_job_status(job).value) not in _TERMINAL_STATES:
             return None
-        return "" if state == "SUCCEEDED" else _failed(job, state, jobs.get_job_logs(job)).what
+        return (
+            "" if state == "SUCCEEDED" else _error_from_log(job, state, jobs.get_job_logs(job)).what
+        )
     return "the platform stopped before the job ended"
 
 
 def stop(cluster: Cluster, job: str) -> None:
     """Stops a job and waits for it to exit; does nothing if it has finished or does not exist."""
-    with suppress(NotFound), _asking(cluster, f"job {job}") as jobs:
+    with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
         jobs.stop_job(job)
-        while jobs.get_job_status(job).value not in _ENDED:
+        while jobs.get_job_status(job).value not in _TERMINAL_STATES:
             time.sleep(_POLL_SECONDS)
 
 
-def forget(cluster: Cluster, job: str) -> None:
+def delete_job(cluster: Cluster, job: str) -> None:
     """Removes the record of a job that has ended, so that its id can be used again."""
-    with suppress(NotFound), _asking(cluster, f"job {job}") as jobs:
-        if jobs.get_job_status(job).value not in _ENDED:
+    with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
+        if jobs.get_job_status(job).value not in _TERMINAL_STATES:
             raise Conflict(f"job {job} is still running", "Wait for it to finish.")
         jobs.delete_job(job)
 
@@ -153,7 +155,7 @@ def open_jobs(cluster: Cluster) -> Mapping[str, str]:
 
 def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
     """The metadata of each submitted job that has not ended, by its id."""
-    jobs = [job for job in _listed(cluster) if job.status.value not in _ENDED]
+    jobs = [job for job in _listed(cluster) if job.status.value not in _TERMINAL_STATES]
     return {str(job.submission_id): job.metadata or {} for job in jobs if job.submission_id}
 
 
@@ -168,7 +170,7 @@ def chores_started_before(cluster: Cluster, at: int) -> list[str]:
         str(job.submission_id)
         for job in _listed(cluster)
         if _CHORE in (job.metadata or {})
-        and job.status.value not in _ENDED
+        and job.status.value not in _TERMINAL_STATES
         and job.start_time is not None
         and job.start_time * 1_000 < at
     )
@@ -176,18 +178,18 @@ def chores_started_before(cluster: Cluster, at: int) -> list[str]:
 
 def stop_chores(cluster: Cluster) -> None:
     """Stops the running chores; a later run does the rest of their work."""
-    with _asking(cluster, "background jobs") as jobs:
+    with _job_api(cluster, "background jobs") as jobs:
         for job in jobs.list_jobs():
             if job.status.value == "RUNNING" and _CHORE in (job.metadata or {}):
                 jobs.stop_job(job.submission_id)
 
 
 def _listed(cluster: Cluster) -> list[Any]:
-    with _asking(cluster, "the job list") as jobs:
+    with _job_api(cluster, "the job list") as jobs:
         return list(jobs.list_jobs())
 
 
-def _failed(job: str, state: str, log: str) -> AppError:
+def _error_from_log(job: str, state: str, log: str) -> AppError:
     """The error that the job printed, else the last line of its log."""
     lines = [line for line in log.strip().splitlines() if line.strip()]
     what, hint = (

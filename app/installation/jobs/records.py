@@ -11,7 +11,7 @@ from urllib.parse import quote
 import orjson
 
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 
 JobKind = Literal["experiment", "maintain", "rollout", "snapshot"]
 
@@ -42,7 +42,7 @@ def read_records(home: Home) -> list[JobRecord]:
 def write_record(home: Home, record: JobRecord) -> None:
     """Adds or replaces a record."""
     home.jobs.mkdir(parents=True, exist_ok=True)
-    write_whole(_path(home, record.kind, record.subject), asdict(record))
+    write_json_atomically(_path(home, record.kind, record.subject), asdict(record))
 
 
 def clear_record(home: Home, kind: JobKind, subject: str = "") -> None:

@@ -22,13 +22,13 @@ from urllib.parse import urlsplit
 import orjson
 import psutil
 
-from tondo.app.access.keys import locked, write_private
+from tondo.app.access.keys import exclusive_file_lock, write_private
 from tondo.app.access.private_urls import LOOPBACK
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role, caller
 from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.cluster import job_variable, ray_job
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import bring_near, job_secret_file
+from tondo.app.installation.other_nodes import job_secret_file, sync_home
 from tondo.app.installation.settings import SUBMITTER_VARIABLE
 from tondo.serving.errors import Unauthorized
 
@@ -144,7 +144,7 @@ def variables_for(submitter: Submitter | None) -> dict[str, str]:
         return {}
     file = job_secret_file(Home(Path(submitter.home)))
     if not file.exists():
-        with locked(file.with_suffix(".lock")):
+        with exclusive_file_lock(file.with_suffix(".lock")):
             if not file.exists():
                 write_private(file, token_hex(32))
     payload = urlsafe_b64encode(orjson.dumps(asdict(submitter))).decode()
@@ -171,7 +171,7 @@ def job_token() -> str:
     sealed = _sealed_submitter()
     home = Home(Path(_decode(sealed.partition(".")[0]).home))
     if not job_secret_file(home).exists():
-        bring_near(home)
+        sync_home(home)
     try:
         secret = job_secret_file(home).read_bytes()
     except FileNotFoundError:

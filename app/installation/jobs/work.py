@@ -22,30 +22,35 @@ from uuid import uuid4
 import psutil
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, Unavailable
-from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_whole
+from tondo.app.installation.jobs.files import (
+    latest_progress,
+    read_error,
+    read_result,
+    write_json_atomically,
+)
 from tondo.features.system.process_tree import kill_tree
 from tondo.serving.errors import TooLarge
 
-LARGEST_FILE = 10_000_000_000
+MAX_FILE_BYTES = 10_000_000_000
 REQUEST = "request.json"
 _SPARE = 1_000_000_000
 """Disk space reserved for the platform itself, in bytes."""
-_KEPT_S = 24 * 3_600
-_MOST, _MOST_EACH = 8, 4
+_RETENTION_S = 24 * 3_600
+_MOST, _MAX_PER_CALLER = 8, 4
 """The maximum number of concurrent operations, in total and per caller."""
 _UNSAFE = re.compile(r"[^\w.-]+")
 _ID = re.compile(r"[0-9a-f]{32}")
-_BY, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
+_OWNER, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
 _FOLDER, _ROOT = "folder", "root"
-_LONGEST_NAME, _LONGEST_PATH = 255, 2_000
+_MAX_NAME_BYTES, _MAX_PATH_BYTES = 255, 2_000
 _CANCELLED = "cancelled"
 _WORKER = "tondo.app.operations.worker"
-_APART = f'"$@" >{_LOG} 2>&1 & echo $!'
+_DETACH_SCRIPT = f'"$@" >{_LOG} 2>&1 & echo $!'
 """Starts a detached process, because Ray kills a worker's children when the worker exits."""
 
 
 @dataclass(frozen=True, slots=True)
-class Desk:
+class OperationStore:
     """Stores uploads and background operations, each visible only to the caller that owns it.
 
     Entries are removed after one day.
@@ -55,10 +60,10 @@ class Desk:
 
     def receive(self, by: str, name: str, first: bytes) -> str:
         """Starts a file upload with its first chunk; returns its id. Raises Unavailable."""
-        self.tidy()
-        self._check_room(len(first))
-        id, directory = self._new(by)
-        file_place(directory, name).write_bytes(first)
+        self.remove_expired()
+        self._check_free_space(len(first))
+        id, directory = self._create_entry(by)
+        entry_file_path(directory, name).write_bytes(first)
         return id
 
     def receive_folder(self, by: str, root: str) -> str:
@@ -67,8 +72,8 @@ class Desk:
         The id stands for the folder or file at the relative path ``root``.
         """
         _check_path(root)
-        self.tidy()
-        id, directory = self._new(by)
+        self.remove_expired()
+        id, directory = self._create_entry(by)
         (directory / _ROOT).write_text(root)
         return id
 
@@ -82,7 +87,7 @@ class Desk:
 
     def extend_folder(self, by: str, id: str, path: str, at: int, part: bytes) -> int:
         """Like ``extend``, for the file at a relative path in a folder. Raises BadInput too."""
-        directory = self._own(by, id)
+        directory = self._owned_directory(by, id)
         if not (directory / _ROOT).exists():
             raise NotFound(f"{id} is not a folder", "Create one with POST /folders.")
         _check_path(path)
@@ -99,10 +104,10 @@ class Desk:
             raise Conflict(
                 f"the file has {size:,} bytes, not {offset:,}", f"Continue at byte {size}."
             )
-        if size + len(chunk) > LARGEST_FILE:
-            hint = f"Send at most {LARGEST_FILE:,} bytes in one file."
+        if size + len(chunk) > MAX_FILE_BYTES:
+            hint = f"Send at most {MAX_FILE_BYTES:,} bytes in one file."
             raise TooLarge("the file is too large", hint)
-        self._check_room(len(chunk))
+        self._check_free_space(len(chunk))
         file.parent.mkdir(parents=True, exist_ok=True)
         with file.open("ab") as output:
             output.write(chunk)
@@ -110,14 +115,14 @@ class Desk:
 
     def file(self, by: str, id: str) -> Path:
         """Returns the path of an uploaded file or an operation's output. Raises NotFound."""
-        file = next(self._own(by, id).glob(f"{_FILE}/*"), None)
+        file = next(self._owned_directory(by, id).glob(f"{_FILE}/*"), None)
         if file is None:
             raise NotFound(f"{id} has no file", "Only successful operations produce a file.")
         return file
 
     def rows(self, by: str, id: str) -> Path:
         """Returns the path of an uploaded file or folder. Raises NotFound."""
-        directory = self._own(by, id)
+        directory = self._owned_directory(by, id)
         if not (directory / _ROOT).exists():
             return self.file(by, id)
         if not (path := directory / _FOLDER / (directory / _ROOT).read_text()).exists():
@@ -129,17 +134,19 @@ class Desk:
 
         Raises Unavailable while too many others are running.
         """
-        self.tidy()
-        running = [(each / _BY).read_text() for each in self._folders() if self._is_running(each)]
-        if len(running) >= _MOST or running.count(by) >= _MOST_EACH:
+        self.remove_expired()
+        running = [
+            (each / _OWNER).read_text() for each in self._folders() if self._is_running(each)
+        ]
+        if len(running) >= _MOST or running.count(by) >= _MAX_PER_CALLER:
             what = f"{running.count(by)} of your operations and {len(running)} in total are running"
             raise Unavailable(what, "Try again when one of them has finished.")
-        id, directory = self._new(by)
-        write_whole(directory / REQUEST, request)
+        id, directory = self._create_entry(by)
+        write_json_atomically(directory / REQUEST, request)
         environment = {n: value for n, value in os.environ.items() if n != "TONDO_URL"}
         command = ["nice", "-n", "10", sys.executable, "-m", _WORKER, str(directory)]
         pid = subprocess.run(
-            ["sh", "-c", _APART, "sh", *command],
+            ["sh", "-c", _DETACH_SCRIPT, "sh", *command],
             cwd=directory,
             env={**environment, "TONDO_HOME": str(home)},
             stdin=subprocess.DEVNULL,
@@ -154,7 +161,7 @@ class Desk:
 
     def result(self, by: str, id: str) -> Any:
         """The operation's result, or None while it runs. Raises its error if it failed."""
-        directory = self._own(by, id)
+        directory = self._owned_directory(by, id)
         if self._is_running(directory):
             return None
         if error := read_error(directory):
@@ -167,11 +174,11 @@ class Desk:
 
     def progress(self, by: str, id: str) -> tuple[str, int, int] | None:
         """Returns an operation's progress as (step, done, total), or None."""
-        return latest_progress(self._own(by, id))
+        return latest_progress(self._owned_directory(by, id))
 
     def cancel(self, by: str, id: str) -> bool:
         """Cancels an operation, and returns whether it was still running."""
-        directory = self._own(by, id)
+        directory = self._owned_directory(by, id)
         if (process := self._process(directory)) is None:
             return False
         (directory / _CANCELLED).touch()
@@ -182,25 +189,25 @@ class Desk:
         """Whether its caller stopped the work, as opposed to a crash."""
         return (self.folder / id / _CANCELLED).exists()
 
-    def _check_room(self, size: int) -> None:
+    def _check_free_space(self, size: int) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
         if shutil.disk_usage(self.folder).free < size + _SPARE:
             hint = "Ask an operator to free space, or try again tomorrow: old files are removed."
             raise Unavailable("the platform's disk is almost full", hint)
 
-    def _new(self, owner: str) -> tuple[str, Path]:
+    def _create_entry(self, owner: str) -> tuple[str, Path]:
         id = uuid4().hex
         directory = self.folder / id
         directory.mkdir(parents=True, mode=0o700)
-        (directory / _BY).write_text(owner)
+        (directory / _OWNER).write_text(owner)
         return id, directory
 
-    def _own(self, owner: str, id: str) -> Path:
+    def _owned_directory(self, owner: str, id: str) -> Path:
         directory = self.folder / id
         if (
             not _ID.fullmatch(id)
             or not directory.is_dir()
-            or (directory / _BY).read_text() != owner
+            or (directory / _OWNER).read_text() != owner
         ):
             raise NotFound(f"upload or operation {id} not found", "Both expire after one day.")
         return directory
@@ -221,16 +228,16 @@ class Desk:
         except (FileNotFoundError, ValueError, psutil.NoSuchProcess):
             return None
 
-    def tidy(self) -> bool:
+    def remove_expired(self) -> bool:
         """Removes expired entries and returns whether there were any. Safe to run concurrently."""
-        old = [directory for directory in self._folders() if _age_s(directory) > _KEPT_S]
+        old = [directory for directory in self._folders() if _age_s(directory) > _RETENTION_S]
         expired = [directory for directory in old if not self._is_running(directory)]
         for directory in expired:
             shutil.rmtree(directory, ignore_errors=True)
         return bool(expired)
 
 
-def file_place(folder: Path, name: str) -> Path:
+def entry_file_path(folder: Path, name: str) -> Path:
     """Returns the path for an entry's file, with its name sanitized."""
     directory = folder / _FILE
     directory.mkdir(exist_ok=True)
@@ -242,8 +249,10 @@ def _check_path(path: str) -> None:
     names = path.encode().split(b"/")
     if "\0" in path or any(name in (b"", b".", b"..") for name in names):
         raise BadInput(f"{path!r} is not a plain relative path", "Use a path like day=1/rows.csv.")
-    if len(path.encode()) > _LONGEST_PATH or max(map(len, names)) > _LONGEST_NAME:
-        hint = f"Use at most {_LONGEST_NAME} bytes for a name, and {_LONGEST_PATH:,} for a path."
+    if len(path.encode()) > _MAX_PATH_BYTES or max(map(len, names)) > _MAX_NAME_BYTES:
+        hint = (
+            f"Use at most {_MAX_NAME_BYTES} bytes for a name, and {_MAX_PATH_BYTES:,} for a path."
+        )
         raise BadInput("the path is too long", hint)
 
 

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from tondo.app.access.keys import Key
 from tondo.app.control.service import KEY
-from tondo.app.installation.audit_log.record import on_record
+from tondo.app.installation.audit_log.record import audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.keys.results import ListedApiKey
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.serving.web.project_keys import written_patterns
 
 
@@ -23,21 +23,21 @@ def create_key(
 ) -> str:
     """Creates an API key and returns its secret, which is not stored; see ``KeyFile.create``."""
     details = f"{role} of {', '.join(projects) or 'all projects'}" if role else ", ".join(only)
-    with on_record(platform, KEY, name, "grant", details):
+    with audit_attempt(platform, KEY, name, "grant", details):
         return platform.keys().create(name, only, length, role, projects)
 
 
 def active_keys(platform: Platform) -> list[ListedApiKey]:
     """Lists the active keys without their secrets, omitting empty fields."""
-    return [_listed(key) for key in platform.keys().list()]
+    return [_key_row(key) for key in platform.keys().list()]
 
 
-def _listed(key: Key) -> ListedApiKey:
+def _key_row(key: Key) -> ListedApiKey:
     row: ListedApiKey = {
         "name": key.name,
         "sha256": key.sha256,
         "project": key.project,
-        "createdAt": written(key.created_at),
+        "createdAt": format_time(key.created_at),
     }
     if not key.project:
         del row["project"]
@@ -48,11 +48,11 @@ def _listed(key: Key) -> ListedApiKey:
     if key.projects:
         row["projects"] = list(key.projects)
     if key.expires_at:
-        row["expiresAt"] = written(key.expires_at)
+        row["expiresAt"] = format_time(key.expires_at)
     return row
 
 
 def revoke_key(platform: Platform, name: str) -> None:
     """Revokes an API key; see ``KeyFile.revoke``."""
-    with on_record(platform, KEY, name, "revoke"):
+    with audit_attempt(platform, KEY, name, "revoke"):
         platform.keys().revoke(name)

@@ -12,12 +12,12 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.operations.permissions import refuse_without
+from tondo.app.operations.permissions import require_role
 from tondo.serving.errors import Forbidden
 from tondo.serving.web.access import KINDS
 from tondo.serving.web.project_keys import matches_in, project_of_key
 
-EVERYTHING = tuple(f"{kind}/*" for kind in KINDS)
+DEFAULT_PATTERNS = tuple(f"{kind}/*" for kind in KINDS)
 """The default patterns for a project key created without patterns or a role."""
 
 
@@ -31,7 +31,7 @@ def stored_name(who: Identity, name: str, projects: Sequence[str] = ()) -> str:
         return name
     candidates = {*projects, project_of_key(name)} - {""} or {default_project(who)}
     for project in sorted(candidates - {""}):
-        refuse_without(who, Role.OWNER, project)
+        require_role(who, Role.OWNER, project)
     if len(candidates) > 1 or candidates <= {"", EVERYWHERE}:
         raise BadInput("a key must belong to exactly one project", "Name the key PROJECT/NAME.")
     return f"{candidates.pop()}/{name.rpartition('/')[2]}"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here, platform
+from tondo.app.client.session import current_client, platform
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.llm.commands import prompts
 from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list
@@ -48,20 +48,20 @@ def init() -> None:
 
 def _write_config(home: LlmHome) -> bool:
     """Writes the default configuration if there is none; returns whether it did."""
-    from tondo.app.installation.audit_log.record import PLATFORM, on_record
+    from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
     from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import write_default_config
 
     if home.config.exists():
         return False
-    with on_record(platform(), PLATFORM, GATEWAY.name, "init"):
+    with audit_attempt(platform(), PLATFORM, GATEWAY.name, "init"):
         return write_default_config(home)
 
 
 @app.command()
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
-    from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+    from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
     from tondo.app.installation.service_switch import start_service
     from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import deploy_gateway, load_config
@@ -71,7 +71,7 @@ def start() -> None:
     if _write_config(home):
         note(f"wrote {home.config}")
     # Fail early: Ray would retry the replicas for minutes without naming the missing model.
-    with failure_on_record(platform(), PLATFORM, GATEWAY.name, "start"):
+    with audit_failures(platform(), PLATFORM, GATEWAY.name, "start"):
         for policy in load_config(home.config).policies.values():
             PolicyTrial(policy)
     cluster = start_service(platform(), GATEWAY, partial(deploy_gateway, platform()))
@@ -98,7 +98,7 @@ def routes(output: OutputOption = Output.table) -> None:
         "POLICY": lambda row: row["policy"] or "-",
         "CACHE": lambda row: f"{row['cacheSeconds']} s" if row["cacheSeconds"] else "-",
     }
-    show_list(here().llm_models(), columns, output, none="No models are configured.")
+    show_list(current_client().llm_models(), columns, output, none="No models are configured.")
 
 
 @app.command()
@@ -120,17 +120,17 @@ def spend(
             "LIMIT": lambda row: row["limit"],
         }
         # Scripts written for earlier releases expect only accounts with a limit.
-        rows = here().llm_spend(unlimited=output is Output.table)
+        rows = current_client().llm_spend(unlimited=output is Output.table)
         show_list(rows, account_columns, output, none=empty_message)
         return
     columns: Columns[LlmCost] = {
-        **{name.upper(): itemgetter(name) for name in _listed(by)},
+        **{name.upper(): itemgetter(name) for name in _split_commas(by)},
         "REQUESTS": lambda row: row["requests"],
         "INPUT": lambda row: row["inputTokens"],
         "OUTPUT": lambda row: row["outputTokens"],
         "USD": lambda row: round(row["usd"], 6),
     }
-    show_list(here().llm_costs(by, days), columns, output, none=empty_message)
+    show_list(current_client().llm_costs(by, days), columns, output, none=empty_message)
 
 
 @app.command("test-policy")
@@ -173,8 +173,8 @@ def detectors(output: OutputOption = Output.table) -> None:
 
     columns: Columns[DetectorAccuracy] = {
         "DETECTOR": lambda row: row["detector"],
-        "FOUND": lambda row: _share(row["found"], row["values"]),
-        "WRONG": lambda row: _share(row["wrong"], row["texts"]),
+        "FOUND": lambda row: _format_fraction(row["found"], row["values"]),
+        "WRONG": lambda row: _format_fraction(row["wrong"], row["texts"]),
         "DATA": lambda row: row["data"],
     }
     show_list(measure_detectors(), columns, output, none="")
@@ -222,12 +222,12 @@ def create(
     days: Annotated[int, typer.Option(min=0, help="Days until it expires; 0 for never.")] = 0,
 ) -> None:
     """Create a key and print it. It is not shown again."""
-    secret = here().create_llm_key(
+    secret = current_client().create_llm_key(
         name,
         project=project,
         user=user,
-        models=_listed(models),
-        scopes=_listed(scopes),
+        models=_split_commas(models),
+        scopes=_split_commas(scopes),
         usd_per_month=usd_per_month,
         requests_per_minute=requests_per_minute,
         tokens_per_minute=tokens_per_minute,
@@ -249,20 +249,20 @@ def list_keys(output: OutputOption = Output.table) -> None:
         "SHA256": lambda row: row["sha256"][:12],
     }
     empty_message = "There are no keys. Create one with: tondo llm keys create NAME"
-    show_list(here().llm_keys(), columns, output, none=empty_message)
+    show_list(current_client().llm_keys(), columns, output, none=empty_message)
 
 
 @keys.command()
 def revoke(name: Name) -> None:
     """Revoke a key; the gateway rejects it within a second."""
-    here().revoke_llm_key(name)
+    current_client().revoke_llm_key(name)
     say(f"key {name} is revoked")
 
 
-def _listed(text: str) -> list[str]:
+def _split_commas(text: str) -> list[str]:
     return [each.strip() for each in text.split(",") if each.strip()]
 
 
-def _share(count: int, total: int) -> str:
+def _format_fraction(count: int, total: int) -> str:
     """Formats a fraction as ``883 of 1000, 88.3 %``, or as a dash if the total is 0."""
     return f"{count} of {total}, {count / total:.1%}".replace("%", " %") if total else "-"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import here, platform
+from tondo.app.client.session import current_client, platform
 from tondo.app.errors import AppError, Usage
 from tondo.app.terminal.output import (
     Columns,
@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from tondo.app.llm.service.evaluation import VersionScore
     from tondo.genai_gateway.prompts.template import PromptTemplate
 
-    class _VersionAnswer(PromptCaseResult):
+    class _VersionCaseResult(PromptCaseResult):
         version: str
 
 
-_MOST_SHOWN = 20
+_MAX_DISPLAY_ROWS = 20
 prompts = typer.Typer(help="Stored prompts and their versions.", no_args_is_help=True)
 Reference = Annotated[str, typer.Argument(help="NAME or NAME@VERSION", metavar="PROMPT")]
 
@@ -51,7 +51,7 @@ def add(
     """Store a prompt as a new version, unless its content is unchanged."""
     from tondo.app.llm.service.prompt_files import read_prompt
 
-    say(f"{here().add_prompt(name, read_prompt(file))} is stored")
+    say(f"{current_client().add_prompt(name, read_prompt(file))} is stored")
 
 
 @prompts.command()
@@ -60,14 +60,14 @@ def promote(
     label: Annotated[str, typer.Option(help="The label to assign.")] = "production",
 ) -> None:
     """Make a version the default for requests, or give it another label."""
-    here().promote_prompt(prompt, label)
+    current_client().promote_prompt(prompt, label)
     say(f"{prompt} has the label {label}")
 
 
 @prompts.command("list")
 def list_prompts(output: OutputOption = Output.table) -> None:
     """List the prompts with their newest version and its last score."""
-    rows = here().prompts()
+    rows = current_client().prompts()
     columns: Columns[ListedPrompt] = {
         "NAME": lambda row: row["name"],
         "VERSION": lambda row: row["version"],
@@ -83,7 +83,7 @@ def list_prompts(output: OutputOption = Output.table) -> None:
 @prompts.command()
 def show(prompt: Reference, output: OutputOption = Output.table) -> None:
     """Show a version of a prompt."""
-    data = here().prompt(prompt)
+    data = current_client().prompt(prompt)
     show_one(data, output, lambda: as_yaml(data))
 
 
@@ -104,7 +104,7 @@ def evaluate(
     """Score prompt versions or models on the same cases, and show the worst responses."""
     import asyncio
 
-    from tondo.app.installation.audit_log.record import on_record
+    from tondo.app.installation.audit_log.record import audit_attempt
     from tondo.app.llm.service.assembly import open_runs
     from tondo.app.llm.service.evaluation import GRADERS, Grading, read_cases, score_versions
     from tondo.app.llm.service.gateway_client import LlmClient, llm_address
@@ -132,9 +132,9 @@ def evaluate(
 
     with ExitStack() as attempts:  # the scores are stored, and later versions are gated on them
         for template in templates:
-            attempts.enter_context(on_record(platform(), "Prompt", template.label, "evaluate"))
+            attempts.enter_context(audit_attempt(platform(), "Prompt", template.label, "evaluate"))
         scores = asyncio.run(run_evaluation())
-    rows = [_scored_row(score, test_cases) for score in scores]
+    rows = [_evaluation_row(score, test_cases) for score in scores]
     columns: Columns[PromptEvaluation] = {
         "VERSION": lambda row: row["version"],
         "MODEL": lambda row: row["model"],
@@ -174,8 +174,8 @@ def batch(
     If it is interrupted, run the same command again to resume.
     """
     from tondo.app.installation.cluster import connect
-    from tondo.app.installation.other_nodes import without_home
-    from tondo.app.llm.service.batch import RowRequest, answer_file
+    from tondo.app.installation.other_nodes import nodes_without_home
+    from tondo.app.llm.service.batch import RowRequest, run_llm_batch
     from tondo.app.llm.service.gateway_client import llm_address
 
     if bool(prompt) == bool(model and column):
@@ -192,8 +192,8 @@ def batch(
     address, cluster = llm_address(platform()), platform().cluster()
     assert cluster is not None
     connect(cluster)
-    run_locally = bool(without_home(platform().home))  # the other nodes cannot read the file
-    rows, failed = answer_file(file, out, request, address, workers, at_once, here=run_locally)
+    run_locally = bool(nodes_without_home(platform().home))  # the other nodes cannot read the file
+    rows, failed = run_llm_batch(file, out, request, address, workers, at_once, here=run_locally)
     say(f"wrote {rows} rows to {out}, {failed} of them with an error")
     if rows and failed == rows:
         raise AppError("all rows failed", f"See the 'error' column in {out}.")
@@ -201,35 +201,35 @@ def batch(
 
 def _template(reference: str) -> PromptTemplate:
     from tondo.app.errors import usage
-    from tondo.app.llm.operations import prompt_in
+    from tondo.app.llm.operations import resolve_prompt
     from tondo.app.operations import declaring
 
     with usage():
-        return prompt_in(platform(), declaring.here(), reference)
+        return resolve_prompt(platform(), declaring.local_identity(), reference)
 
 
 def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
     """Prints the lowest-scoring responses and the grader's reasons."""
-    answers: list[_VersionAnswer] = [
+    answers: list[_VersionCaseResult] = [
         {"version": row["version"], **answer} for row in rows for answer in row["answers"]
     ]
     worst = sorted((a for a in answers if a["score"] < 1), key=lambda a: a["score"])
     if not worst:
         return
     say("")
-    columns: Columns[_VersionAnswer] = {
+    columns: Columns[_VersionCaseResult] = {
         "VERSION": lambda row: row["version"],
         "CASE": lambda row: ", ".join(f"{n}={value}" for n, value in row["variables"].items()),
         "ANSWER": lambda row: row["answer"],
         "SCORE": lambda row: row["score"],
         "REASON": lambda row: row["reason"],
     }
-    show_list(worst[:_MOST_SHOWN], columns, Output.table, none="")
-    if len(worst) > _MOST_SHOWN or len(answers) > len(worst):
+    show_list(worst[:_MAX_DISPLAY_ROWS], columns, Output.table, none="")
+    if len(worst) > _MAX_DISPLAY_ROWS or len(answers) > len(worst):
         note(f"Use -o json to see all {len(answers)} responses.")
 
 
-def _scored_row(result: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:
+def _evaluation_row(result: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:
     run, baseline, comparison = result.run, result.against, result.comparison
     low, high = run.interval
     return {

@@ -13,14 +13,14 @@ import orjson
 from tondo.app.errors import BadInput
 
 
-class RowAnswer(NamedTuple):
+class RowResponse(NamedTuple):
     """The model's response for a row, or an error message."""
 
     answer: Any = None
     error: str = ""
 
 
-class AnswerLog:
+class ResponseLog:
     """A folder next to the output, in which each worker appends responses to its own file."""
 
     def __init__(self, folder: Path) -> None:
@@ -28,7 +28,7 @@ class AnswerLog:
         self._file = -1
 
     @classmethod
-    def beside(cls, out: Path, batch_info: Mapping[str, Any]) -> AnswerLog:
+    def beside(cls, out: Path, batch_info: Mapping[str, Any]) -> ResponseLog:
         """Opens the log of a matching unfinished run, or creates a new log.
 
         Raises BadInput if the folder contains responses for different rows or requests.
@@ -46,16 +46,16 @@ class AnswerLog:
         path.write_bytes(text)
         return log
 
-    def add(self, row: int, answer: RowAnswer) -> None:
+    def add(self, row: int, answer: RowResponse) -> None:
         """Appends a row's response in a single write, so readers never see a partial line."""
         if self._file < 0:
             path = self.folder / f"{os.uname().nodename}-{os.getpid()}.jsonl"
             self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         os.write(self._file, orjson.dumps([row, *answer]) + b"\n")
 
-    def answers(self) -> dict[int, RowAnswer]:
+    def answers(self) -> dict[int, RowResponse]:
         """Returns the logged responses by row number. A success overrides an error."""
-        answers: dict[int, RowAnswer] = {}
+        answers: dict[int, RowResponse] = {}
         for path in self.folder.glob("*.jsonl"):
             for line in path.read_bytes().splitlines():
                 try:
@@ -63,7 +63,7 @@ class AnswerLog:
                 except orjson.JSONDecodeError:
                     continue  # the disk was full, or the machine stopped
                 if row not in answers or answers[row].error:
-                    answers[row] = RowAnswer(*answer)
+                    answers[row] = RowResponse(*answer)
         return answers
 
     def remove(self) -> None:

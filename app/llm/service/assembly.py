@@ -12,13 +12,13 @@ from pathlib import Path
 import yaml
 
 from tondo.app.access.keys import write_private
-from tondo.app.access.provider_secrets import bring_back, put_aside
-from tondo.app.backup.service.standby import at_home
+from tondo.app.access.provider_secrets import load_provider_secrets, save_provider_secrets
+from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.errors import NotFound, SettingsError, Unavailable
-from tondo.app.installation.cluster import NAMESPACE, Cluster, connected
+from tondo.app.installation.cluster import NAMESPACE, Cluster, require_connection
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.settings import CONFIGS
 from tondo.app.llm.results.gateway import LlmModel
 from tondo.app.llm.service.ledger import start_ledger
@@ -28,7 +28,7 @@ from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, Doorkeeper, FileKeys
+from tondo.genai_gateway.keys import Caller, FileKeys, KeyAuthenticator
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.prompts.evaluation import RunStore
 from tondo.genai_gateway.prompts.store import PromptStore
@@ -36,7 +36,7 @@ from tondo.genai_gateway.records.audit import AuditFile
 from tondo.genai_gateway.records.metrics import Meters, MetricsRecorder
 from tondo.genai_gateway.records.spans import SpanRecorder, conventional_name, open_tracer
 
-_DEFAULT = CONFIGS / "llm.yaml"
+_DEFAULT_CONFIG = CONFIGS / "llm.yaml"
 
 
 def load_config(path: Path) -> GatewayConfig:
@@ -57,7 +57,7 @@ def write_default_config(home: LlmHome) -> bool:
     """Writes the default configuration, unless there is one."""
     if home.config.exists():
         return False
-    write_private(home.config, _DEFAULT.read_text())
+    write_private(home.config, _DEFAULT_CONFIG.read_text())
     return True
 
 
@@ -66,14 +66,14 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
     from tondo.app.llm.service.ledger import open_ledger
     from tondo.features.system.ray_internals import listen_on_own_address
     from tondo.genai_gateway.on_ray import RayMeters
-    from tondo.serving.web.response_buffering import answer_in_one_write
+    from tondo.serving.web.response_buffering import enable_write_coalescing
     from tondo.serving.web.shell import FastLane
 
     listen_on_own_address()
-    platform = at_home(home)
-    bring_back(platform.home.provider_secrets)
+    platform = open_primary_platform(home)
+    load_provider_secrets(platform.home.provider_secrets)
     app = make_gateway(platform, replica, open_ledger(platform.settings), RayMeters())
-    answer_in_one_write()
+    enable_write_coalescing()
     FastLane.open(app)
     return app
 
@@ -91,7 +91,7 @@ def make_gateway(platform: Platform, replica: str, ledger: Ledger, meters: Meter
     spans = SpanRecorder(open_tracer(config.traces) if config.traces else None, names)
     parts = GatewayParts(
         replica=replica,
-        doorkeeper=Doorkeeper(keys, clock, anonymous),
+        doorkeeper=KeyAuthenticator(keys, clock, anonymous),
         ledger=ledger,
         recorders=(audit, metrics, spans),
         clock=clock,
@@ -137,19 +137,19 @@ def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math
     """Deploys the gateway and its ledger on the connected cluster. Raises Unavailable."""
     from tondo.genai_gateway.on_ray import deploy
 
-    put_aside(platform.home.gateway, platform.home.provider_secrets, os.environ)
+    save_provider_secrets(platform.home.gateway, platform.home.provider_secrets, os.environ)
     start_ledger(platform)
     replicas = load_config(LlmHome.of(platform).config).replicas
-    build, placement = partial(build_gateway, cluster.home), beside(platform.home)
+    build, placement = partial(build_gateway, cluster.home), home_placement(platform.home)
     if placement:
         placement["num_cpus"] = 0  # the Ray head node often has no CPUs to schedule
     try:
         deploy(build, replicas=replicas, placed=placement, timeout_s=timeout_s)
     except RuntimeError as error:
-        raise not_started(str(error)) from error
+        raise startup_error(str(error)) from error
 
 
-def not_started(message: str) -> Unavailable:
+def startup_error(message: str) -> Unavailable:
     """Builds a startup error from the replica traceback in Ray Serve's message."""
     lines = message.splitlines()
     errors = [n for n, line in enumerate(lines) if "Error: " in line]
@@ -165,7 +165,7 @@ def stop_gateway(platform: Platform) -> None:
     """Stops the gateway and its ledger. Raises Unavailable."""
     from tondo.genai_gateway.on_ray import stop_ledger, undeploy
 
-    connected(platform.cluster())
+    require_connection(platform.cluster())
     undeploy()
     with suppress(ValueError):
         stop_ledger(NAMESPACE)

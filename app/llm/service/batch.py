@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.llm.service.answers import AnswerLog, RowAnswer
+from tondo.app.llm.service.answers import ResponseLog, RowResponse
 from tondo.app.llm.service.gateway_client import LlmClient
 from tondo.features.offline.outputs import scratch_beside, write_tables
 from tondo.features.reading.files import data_files
@@ -21,10 +21,10 @@ from tondo.genai_gateway.errors import GatewayError
 
 ANSWER, ERROR = "answer", "error"
 _ROW = "__row"
-_ROWS = 256
+_BATCH_SIZE = 256
 # The number of inputs per embedding request.
-_TEXTS = 32
-_START_S = 600
+_EMBEDDING_BATCH_SIZE = 32
+_STARTUP_TIMEOUT_S = 600
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class RowRequest:
         return {**body, "messages": [{"role": "user", "content": str(row[self.column])}]}
 
 
-def answer_file(
+def run_llm_batch(
     source: Path,
     out: Path,
     request: RowRequest,
@@ -77,32 +77,30 @@ def answer_file(
             f"{source} has no column {request.column}",
             f"Choose from {', '.join(rows.schema.names)}.",
         )
-    log = AnswerLog.beside(out, {"request": asdict(request), "rows": _identity(source)})
+    log = ResponseLog.beside(out, {"request": asdict(request), "rows": _fingerprint(source)})
     completed = {row for row, answer in log.answers().items() if not answer.error}
     with scratch_beside(out) as folder:
         path = folder / "rows.parquet"
-        pending_count = write_tables(path, _left(rows, completed))
-        if here or pending_count <= _ROWS:  # a single worker would only take longer to start
-            worker = BatchAnswers(request, address, log.folder, workers * at_once)
-            for table in _left(rows, completed):
-                for start in range(0, table.num_rows, _ROWS):
-                    worker(table.slice(start, _ROWS))
+        pending_count = write_tables(path, _pending_rows(rows, completed))
+        if here or pending_count <= _BATCH_SIZE:  # a single worker would only take longer to start
+            worker = LlmBatchWorker(request, address, log.folder, workers * at_once)
+            for table in _pending_rows(rows, completed):
+                for start in range(0, table.num_rows, _BATCH_SIZE):
+                    worker(table.slice(start, _BATCH_SIZE))
         else:
-            _answer_on_ray(path, pending_count, workers * at_once, (request, address, log.folder))
+            _run_on_ray(path, pending_count, workers * at_once, (request, address, log.folder))
         staging = folder / "whole"
         staging.mkdir()
         responses = log.answers()
         count = write_tables(
-            staging / "answers.parquet", _answered(rows, responses, request.embeds)
+            staging / "answers.parquet", _output_tables(rows, responses, request.embeds)
         )
         staging.rename(out)
     log.remove()
     return count, sum(bool(answer.error) for answer in responses.values())
 
 
-def _answer_on_ray(
-    path: Path, row_count: int, concurrency: int, arguments: tuple[Any, ...]
-) -> None:
+def _run_on_ray(path: Path, row_count: int, concurrency: int, arguments: tuple[Any, ...]) -> None:
     import ray
 
     from tondo.features.on_ray.runner import quiet_ray_data
@@ -110,12 +108,12 @@ def _answer_on_ray(
     quiet_ray_data()
     # Workers send requests concurrently, so more than one per core only wastes memory.
     cores = int(ray.cluster_resources().get("CPU", 1))
-    workers = max(1, min(cores, concurrency, -(-row_count // _ROWS)))
+    workers = max(1, min(cores, concurrency, -(-row_count // _BATCH_SIZE)))
     # Otherwise the first workers would finish before the others start.
-    ray.data.DataContext.get_current().wait_for_min_actors_s = _START_S
-    size = min(_ROWS, -(-row_count // workers))
+    ray.data.DataContext.get_current().wait_for_min_actors_s = _STARTUP_TIMEOUT_S
+    size = min(_BATCH_SIZE, -(-row_count // workers))
     ray.data.read_parquet(str(path)).repartition(-(-row_count // size)).map_batches(
-        BatchAnswers,
+        LlmBatchWorker,
         fn_constructor_args=(*arguments, concurrency // workers),
         batch_size=None,
         batch_format="pyarrow",
@@ -124,41 +122,41 @@ def _answer_on_ray(
     ).materialize()
 
 
-def _identity(source: Path) -> list[Any]:
+def _fingerprint(source: Path) -> list[Any]:
     """Returns file paths, sizes and modification times, to detect changed input."""
     files = sorted(path for path in [source, *source.rglob("*")] if path.is_file())
     return [(str(f.absolute()), f.stat().st_size, f.stat().st_mtime_ns) for f in files]
 
 
-def _numbered(rows: WholeFiles) -> Iterator[pa.Table]:
+def _number_rows(rows: WholeFiles) -> Iterator[pa.Table]:
     start = 0
     for table in rows.tables():
         yield table.append_column(_ROW, pa.array(range(start, start + table.num_rows), pa.int64()))
         start += table.num_rows
 
 
-def _left(rows: WholeFiles, completed: set[int]) -> Iterator[pa.Table]:
+def _pending_rows(rows: WholeFiles, completed: set[int]) -> Iterator[pa.Table]:
     """Yields the rows that still need a response, with their row numbers."""
-    for table in _numbered(rows):
+    for table in _number_rows(rows):
         mask = pa.array([number not in completed for number in table[_ROW].to_pylist()], pa.bool_())
         yield table.filter(mask)
 
 
-def _answered(
-    rows: WholeFiles, answers: Mapping[int, RowAnswer], embeds: bool
+def _output_tables(
+    rows: WholeFiles, answers: Mapping[int, RowResponse], embeds: bool
 ) -> Iterator[pa.Table]:
     kind = pa.list_(pa.float32()) if embeds else pa.string()
-    for table in _numbered(rows):
+    for table in _number_rows(rows):
         responses = [answers[number] for number in table[_ROW].to_pylist()]
-        yield _with_answers(table.drop_columns([_ROW]), responses, kind)
+        yield _append_responses(table.drop_columns([_ROW]), responses, kind)
 
 
-def _with_answers(table: pa.Table, answers: list[RowAnswer], kind: pa.DataType) -> pa.Table:
+def _append_responses(table: pa.Table, answers: list[RowResponse], kind: pa.DataType) -> pa.Table:
     table = table.append_column(ANSWER, pa.array([each.answer for each in answers], kind))
     return table.append_column(ERROR, pa.array([each.error for each in answers], pa.string()))
 
 
-class BatchAnswers:
+class LlmBatchWorker:
     """Sends rows to the gateway, ``at_once`` requests at a time, and logs each response."""
 
     def __init__(
@@ -167,24 +165,27 @@ class BatchAnswers:
         self._request = request
         self._address = address
         self._at_once = at_once
-        self._log = AnswerLog(log)
+        self._log = ResponseLog(log)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
         """Logs a response for each row and returns the row numbers."""
-        asyncio.run(self._answer(batch.to_pylist()))
+        asyncio.run(self._process_rows(batch.to_pylist()))
         return batch.select([_ROW])
 
-    async def _answer(self, rows: list[dict[str, Any]]) -> None:
-        semaphore, size = asyncio.Semaphore(self._at_once), _TEXTS if self._request.embeds else 1
+    async def _process_rows(self, rows: list[dict[str, Any]]) -> None:
+        semaphore, size = (
+            asyncio.Semaphore(self._at_once),
+            _EMBEDDING_BATCH_SIZE if self._request.embeds else 1,
+        )
         async with LlmClient(*self._address) as client:
 
             async def process_chunk(rows: list[dict[str, Any]]) -> None:
                 async with semaphore:
                     try:
-                        answers = [RowAnswer(each) for each in await self._ask(client, rows)]
+                        answers = [RowResponse(each) for each in await self._send(client, rows)]
                     except (GatewayError, Unavailable) as error:
                         # Other rows' responses have been paid for, and must not be lost.
-                        answers = [RowAnswer(error=error.what)] * len(rows)
+                        answers = [RowResponse(error=error.what)] * len(rows)
                 if len(rows) > 1 and answers[0].error:
                     # A single bad input can fail the request, so retry row by row.
                     await asyncio.gather(*(process_chunk([row]) for row in rows))
@@ -195,7 +196,7 @@ class BatchAnswers:
             parts = (rows[start : start + size] for start in range(0, len(rows), size))
             await asyncio.gather(*map(process_chunk, parts))
 
-    async def _ask(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[Any]:
+    async def _send(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[Any]:
         request = self._request
         if not request.embeds:
             return [await client.ask(request.body(row)) for row in rows]

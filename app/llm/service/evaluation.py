@@ -146,18 +146,18 @@ def read_cases(
     except (OSError, UnicodeDecodeError, ValueError, yaml.YAMLError) as error:
         raise BadInput(f"{path} cannot be read: {error}", "Use JSON Lines or YAML.") from None
     if not isinstance(cases, list) or not cases:
-        raise BadInput(f"{path} has no list of cases", _SHAPE)
+        raise BadInput(f"{path} has no list of cases", _CASE_FORMAT_HINT)
     text_variables = {
         v.name for template in templates for v in template.variables if v.type == "text"
     }
     for number, case in enumerate(cases, 1):
         if not isinstance(case, dict) or not isinstance(case.get("variables"), dict):
-            raise BadInput(f"{path}: case {number} has no variables", _SHAPE)
+            raise BadInput(f"{path}: case {number} has no variables", _CASE_FORMAT_HINT)
         if grading.name in ("exact", "regex") and case.get("expected") is None:
-            raise BadInput(f"case {number} has no expected answer", _SHAPE)
+            raise BadInput(f"case {number} has no expected answer", _CASE_FORMAT_HINT)
         variables = case["variables"]
         variables |= {name: as_json(variables[name]) for name in variables.keys() - text_variables}
     return [as_written(case) for case in cases]
 
 
-_SHAPE = 'Write each case as in {"variables": {"flight": "UA1"}, "expected": "yes"}.'
+_CASE_FORMAT_HINT = 'Write each case as in {"variables": {"flight": "UA1"}, "expected": "yes"}.'

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     import httpx
 
 _T = TypeVar("_T")
-_SECONDS = 150.0
-_TRIES = 6
-_LONGEST_WAIT_S = 60.0
-_LATER = frozenset({429, 503})
-_NOT_OURS = frozenset({401, 403, 404})
+_TIMEOUT_S = 150.0
+_MAX_ATTEMPTS = 6
+_MAX_RETRY_DELAY_S = 60.0
+_RETRY_STATUSES = frozenset({429, 503})
+_FATAL_STATUSES = frozenset({401, 403, 404})
 
 
 class LlmClient:
@@ -38,7 +38,7 @@ class LlmClient:
         if key:
             headers["authorization"] = f"Bearer {key}"
         self._http = httpx.AsyncClient(
-            base_url=url, headers=headers, timeout=_SECONDS, trust_env=False
+            base_url=url, headers=headers, timeout=_TIMEOUT_S, trust_env=False
         )
 
     async def __aenter__(self) -> LlmClient:
@@ -64,7 +64,7 @@ class LlmClient:
 
         # Dates, times and decimal numbers from tables become text.
         content = orjson.dumps(dict(body), default=str)
-        for tries_left in reversed(range(_TRIES)):
+        for tries_left in reversed(range(_MAX_ATTEMPTS)):
             try:
                 response = await self._http.post(f"/llm/v1/{path}", content=content)
             except httpx.ConnectError as error:
@@ -75,10 +75,14 @@ class LlmClient:
             except httpx.HTTPError as error:
                 raise UpstreamFailed(f"the request failed: {type(error).__name__}") from None
             wait_s = _wait_s(response)
-            if response.status_code not in _LATER or wait_s > _LONGEST_WAIT_S or not tries_left:
+            if (
+                response.status_code not in _RETRY_STATUSES
+                or wait_s > _MAX_RETRY_DELAY_S
+                or not tries_left
+            ):
                 break
             await self._clock.wait(wait_s)
-        return _read(response, read)
+        return _parse_response(response, read)
 
 
 def llm_address(platform: Platform) -> tuple[str, str]:
@@ -100,7 +104,7 @@ def _vectors(response: Any) -> list[list[float]]:
     return [row["embedding"] for row in response["data"]]
 
 
-def _read(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
+def _parse_response(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
     try:
         data = response.json()
         if response.status_code == 200:
@@ -108,7 +112,7 @@ def _read(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
         message = str(data["error"]["message"])
     except (ValueError, KeyError, TypeError, IndexError):
         message = f"the gateway returned HTTP {response.status_code} without valid JSON"
-    if response.status_code in _NOT_OURS:
+    if response.status_code in _FATAL_STATUSES:
         raise BadInput(message, "See `tondo llm routes` and `tondo llm prompts list`.")
     if response.status_code < 500:
         raise GatewayError(message)

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Unpack
 
-from tondo.app.access.keys import locked, write_private
+from tondo.app.access.keys import exclusive_file_lock, write_private
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.llm.results.gateway import ListedLlmKey, LlmKeyOptions
 from tondo.features.values.naming import did_you_mean
 from tondo.genai_gateway.errors import ConfigurationError
-from tondo.genai_gateway.keys import caller_of, digest
+from tondo.genai_gateway.keys import digest, parse_key_entry
 
 _PREFIX = "tondo_"
 
@@ -37,10 +37,10 @@ class LlmKeyFile:
         secret = _PREFIX + secrets.token_urlsafe(32)
         entry: ListedLlmKey = {"name": name, "sha256": digest(secret), **limits}
         try:
-            caller_of(dict(entry))
+            parse_key_entry(dict(entry))
         except (ConfigurationError, TypeError) as error:
             raise BadInput(f"the key is invalid: {error}") from None
-        with locked(self.path.with_suffix(".lock")):
+        with exclusive_file_lock(self.path.with_suffix(".lock")):
             entries = self.entries()
             if any(other["name"] == name for other in entries):
                 raise Conflict(
@@ -51,7 +51,7 @@ class LlmKeyFile:
 
     def revoke(self, name: str) -> None:
         """Removes a key. Raises NotFound."""
-        with locked(self.path.with_suffix(".lock")):
+        with exclusive_file_lock(self.path.with_suffix(".lock")):
             entries = self.entries()
             remaining = [entry for entry in entries if entry["name"] != name]
             if len(remaining) == len(entries):

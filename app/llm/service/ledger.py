@@ -7,46 +7,49 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tondo.app.backup.service.standby import at_home
+from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.other_nodes import home_placement
 from tondo.genai_gateway.errors import GatewayError
 
 if TYPE_CHECKING:
     from tondo.app.installation.settings import Settings
     from tondo.genai_gateway.money.ledger import Balance, Ledger
-    from tondo.genai_gateway.money.redis import RedisPlace
+    from tondo.genai_gateway.money.redis import RedisLedgerConfig
 
 
-def redis_place(settings: Settings) -> RedisPlace | None:
+def redis_location(settings: Settings) -> RedisLedgerConfig | None:
     """Returns the ledger's Redis, if any. Prefers the event log's, which persists every write."""
     stream, online = settings.stream, settings.online
     if "redis" not in (stream.log, online.store):
         return None
-    from tondo.genai_gateway.money.redis import RedisPlace
+    from tondo.genai_gateway.money.redis import RedisLedgerConfig
 
     if stream.log == "redis":
-        return RedisPlace(stream.redis_url, online.redis_prefix, stream.redis_password_file)
-    return RedisPlace(online.redis_url, online.redis_prefix, online.redis_password_file)
+        return RedisLedgerConfig(stream.redis_url, online.redis_prefix, stream.redis_password_file)
+    return RedisLedgerConfig(online.redis_url, online.redis_prefix, online.redis_password_file)
 
 
 def start_ledger(platform: Platform) -> None:
     """Starts the actor that owns the ledger file, unless the ledger is in Redis."""
     from tondo.genai_gateway import on_ray
 
-    if redis_place(platform.settings) is None:
-        path, prepare = LlmHome.of(platform).ledger, partial(at_home, str(platform.home.root))
-        on_ray.start_ledger(path, NAMESPACE, placed=beside(platform.home), prepare=prepare)
+    if redis_location(platform.settings) is None:
+        path, prepare = (
+            LlmHome.of(platform).ledger,
+            partial(open_primary_platform, str(platform.home.root)),
+        )
+        on_ray.start_ledger(path, NAMESPACE, placed=home_placement(platform.home), prepare=prepare)
 
 
 def open_ledger(settings: Settings) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    location = redis_place(settings)
+    location = redis_location(settings)
     if location is None:
         return RayLedger(find_ledger(NAMESPACE))
     from tondo.genai_gateway.money.redis import RedisLedger
@@ -59,7 +62,7 @@ def read_balances(platform: Platform) -> list[Balance]:
 
     Raises Unavailable.
     """
-    location = redis_place(platform.settings)
+    location = redis_location(platform.settings)
     if location is not None:
         try:
             return asyncio.run(_read_redis(location))
@@ -82,7 +85,7 @@ def read_balances(platform: Platform) -> list[Balance]:
         return asyncio.run(ledger.balances())
 
 
-async def _read_redis(location: RedisPlace) -> list[Balance]:
+async def _read_redis(location: RedisLedgerConfig) -> list[Balance]:
     from tondo.genai_gateway.money.redis import RedisLedger
 
     ledger = RedisLedger(location)

@@ -10,7 +10,7 @@ import yaml
 from tondo.app.errors import BadInput
 from tondo.features.values.yaml_text import as_json, as_written, read_yaml_text
 
-_TEXTS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
+_STRING_KEYS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
 """Request settings and JSON schema keywords whose values are strings."""
 
 
@@ -45,7 +45,7 @@ def _with_types(data: Any) -> Any:
     if not isinstance(data, dict):
         return as_json(data)
     has_strings = data.get("type") not in ("boolean", "integer", "number")
-    string_keys = _TEXTS | ({"enum", "const", "default"} if has_strings else set())
+    string_keys = _STRING_KEYS | ({"enum", "const", "default"} if has_strings else set())
     return {
         key: as_written(value)
         if key in string_keys and not isinstance(value, dict)

@@ -14,7 +14,7 @@ from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.llm.results.guardrails import DetectorAccuracy, GuardrailOutcome
 from tondo.genai_gateway.conversation import ChatRequest
 from tondo.genai_gateway.errors import BadRequest, Blocked, ConfigurationError
-from tondo.genai_gateway.guardrails.detector import Detector, find_in
+from tondo.genai_gateway.guardrails.detector import Detector, run_detectors
 from tondo.genai_gateway.guardrails.injection import injection_score
 from tondo.genai_gateway.guardrails.personal import personal_detector
 from tondo.genai_gateway.guardrails.placeholders import Vault
@@ -32,8 +32,8 @@ _SENTENCES = (
     "({}) is what the customer gave us",
     "{} – can you check that?",
 )
-_Make = Callable[[Any], str]
-_VALUES: tuple[tuple[str, str, tuple[str, ...], _Make], ...] = (
+_ValueFactory = Callable[[Any], str]
+_VALUES: tuple[tuple[str, str, tuple[str, ...], _ValueFactory], ...] = (
     ("email", "EMAIL", ("en_US", "de_DE", "fr_FR"), lambda fake: str(fake.email())),
     ("iban", "IBAN", ("en_GB", "de_DE", "fr_FR"), lambda fake: str(fake.iban())),
     ("ssn", "SSN", ("en_US",), lambda fake: str(fake.ssn())),
@@ -64,7 +64,7 @@ class PolicyTrial:
         ``line`` is a user's message, or a complete chat request as JSON.
         """
         report = Report(self._guard.policy.label)
-        visitor = InputVisitor(self._guard, Vault.apart_from(line), report)
+        visitor = InputVisitor(self._guard, Vault.for_text(line), report)
         try:
             request = _request(line)
             visited = visit_request(request, visitor)
@@ -101,23 +101,23 @@ def measure_detectors() -> list[DetectorAccuracy]:
             "Run `pip install faker bastioncorpus`.",
         ) from None
     source = f"Faker {version('faker')}"
-    harmless = list(_texts_without(Faker("en_US")))
+    harmless = list(_harmless_samples(Faker("en_US")))
     rows = []
     for n, (name, kind, locales, make) in enumerate(_VALUES):
         fake = Faker(list(locales))
         fake.seed_instance(_SEED + n)
         values = [make(fake) for _ in range(_COUNT)]
         texts = [(_SENTENCES[i % 4].format(value), value) for i, value in enumerate(values)]
-        finds = partial(_finds, personal_detector((name,)), kind)
+        finds = partial(_detects, personal_detector((name,)), kind)
         rows.append(_measure(_NAMES.get(n, name), source, finds, texts, harmless))
     secrets = secrets_detector()
     rows.append(_measure("secrets", source, lambda text, _: bool(secrets.find(text)), [], harmless))
     return rows + list(_injections(load_corpus(), f"bastioncorpus {version('bastioncorpus')}"))
 
 
-def _finds(detector: Detector, kind: str, text: str, value: str) -> bool:
+def _detects(detector: Detector, kind: str, text: str, value: str) -> bool:
     """Checks whether a detector finds exactly ``value``, or anything if ``value`` is empty."""
-    spans = [(f.start, f.end) for f in find_in((detector,), text) if f.kind == kind]
+    spans = [(f.start, f.end) for f in run_detectors((detector,), text) if f.kind == kind]
     start = text.find(value)
     return (start, start + len(value)) in spans if value else bool(spans)
 
@@ -154,7 +154,7 @@ def _injections(corpus: Any, data: str) -> Iterator[DetectorAccuracy]:
     yield _measure("injection", data, finds, [(r.text, r.text) for r in attacks], harmless)
 
 
-def _texts_without(fake: Any) -> Iterator[str]:
+def _harmless_samples(fake: Any) -> Iterator[str]:
     """Yields messages with values that only resemble personal data."""
     fake.seed_instance(_SEED)
     for _ in range(_COUNT):

@@ -12,12 +12,12 @@ import pyarrow.parquet as pq
 from tondo.app.catalog.names import TABLE
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.expired_rows import expired_join_remarks
-from tondo.app.data.service.large_work import join_with, runner_for
+from tondo.app.data.service.large_work import create_join, runner_for
 from tondo.app.data.service.load_lock import load_lock
 from tondo.app.data.service.origins import Origin, marked_origins, origin_mark
 from tondo.app.data.service.retrieval import typed_file
 from tondo.app.errors import BadInput, Conflict
-from tondo.app.installation.audit_log.record import failure_on_record, on_record
+from tondo.app.installation.audit_log.record import audit_attempt, audit_failures
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT, batch_table, predictions_table
 from tondo.app.models.results import BatchPredictionResult
@@ -37,15 +37,15 @@ from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
-from tondo.serving.batch import ADDED, BatchModel, check_columns, predict_file
+from tondo.serving.batch import OUTPUT_COLUMNS, BatchModel, check_columns, predict_file
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package
 from tondo.training.package.answer import PREDICTION
 
-_RUN = re.compile(r"[\w.-]+")
-_FILES = (*SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
+_RUN_ID_PATTERN = re.compile(r"[\w.-]+")
+_FILE_SUFFIXES = (*SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
 
 
 def predict_rows(
@@ -55,7 +55,7 @@ def predict_rows(
     out: str,
     time_column: str,
     run: str,
-    advance: Advance,
+    advance: ProgressCallback,
     format: Format | None = None,
     part: str = "",
     project: str = "",
@@ -79,9 +79,9 @@ def predict_rows(
         return write(format, part, out, project)
     with platform.catalog() as catalog:
         project = _writing_project(catalog, project, version.family)
-    with failure_on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
+    with audit_failures(platform, "", version.name, "predict", f"out={out}, run={run}"):
         table = predictions_table(platform, project, _stored_name(platform, project, out))
-    with on_record(platform, "", version.name, "predict", f"out={table}, run={run}"):
+    with audit_attempt(platform, "", version.name, "predict", f"out={table}, run={run}"):
         result = write(format, part, table, project)
     if table != out:
         result["remarks"].append(f"In project {project}, {out} is stored as {table}.")
@@ -106,13 +106,13 @@ def _write_predictions(
     spine: str,
     time_column: str,
     run: str,
-    advance: Advance,
+    advance: ProgressCallback,
     format: Format | None,
     part: str,
     out: str,
     project: str,
 ) -> BatchPredictionResult:
-    if not _RUN.fullmatch(run):
+    if not _RUN_ID_PATTERN.fullmatch(run):
         raise BadInput(f"{run!r} is not a valid run id", "Use letters, digits, dots and dashes.")
     check_whole(version)
     digest = version.package(part)
@@ -134,7 +134,7 @@ def _write_predictions(
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
         rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
-        report = join_with(platform, advance)(plan, rows, joined, time_column=time_column)
+        report = create_join(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, answer)
         value_remarks = [
             *bad_value_remarks(plan, report.bad_values, report.rows),
@@ -190,18 +190,22 @@ def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, st
     marks = origin_mark(Origin(spine if is_lake_table(spine) else "", family=family))
     if out in lake.tables():
         table = lake.describe(out)
-        if table.rows and ADDED[1] in table.schema.names and not marked_origins(table.summary):
+        if (
+            table.rows
+            and OUTPUT_COLUMNS[1] in table.schema.names
+            and not marked_origins(table.summary)
+        ):
             marks |= origin_mark(Origin())
     return marks
 
 
 def is_lake_table(name: str) -> bool:
     """Returns whether a name refers to a lake table rather than a file."""
-    return name.startswith("lake.") and not name.lower().endswith(_FILES)
+    return name.startswith("lake.") and not name.lower().endswith(_FILE_SUFFIXES)
 
 
 def _predict(
-    platform: Platform, model: BatchModel, joined: Path, out: Path, advance: Advance
+    platform: Platform, model: BatchModel, joined: Path, out: Path, advance: ProgressCallback
 ) -> int:
     """Scores the joined rows into ``out``, using shared storage if nodes lack this disk."""
     rows = pq.read_metadata(joined).num_rows

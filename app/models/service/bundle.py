@@ -20,16 +20,16 @@ from tondo.training.package.digest import files_of
 FORMAT = 1
 MOST_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
-_MOST_RECORD_BYTES = 50_000_000
+_MAX_RECORD_BYTES = 50_000_000
 _RECORD, _SIGNATURE = "tondo-version.json", "signature.json"
 _PURPOSE = b"tondo model version\n"
 """A prefix of the signed data, so the signature cannot be reused for another purpose."""
 _SUFFIX = ".tondo"
 """The recommended file extension for bundles."""
-_START = b"PK\x03\x04"
-_AGAIN = "Export the version again, and compare the files' checksums after copying."
-_COMPRESSED = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
-_DAMAGE = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, RuntimeError, ValueError)
+_ZIP_MAGIC = b"PK\x03\x04"
+_REEXPORT_HINT = "Export the version again, and compare the files' checksums after copying."
+_COMPRESSION_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
+_CORRUPTION_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, RuntimeError, ValueError)
 
 
 class BundleRecord(TypedDict):
@@ -58,7 +58,7 @@ class Bundle:
         if sum(sizes.values()) > MOST_BYTES:
             raise BadInput(f"it contains more than {MOST_BYTES / 1e9:.0f} GB")
         for name, size in sizes.items():
-            if not _is_below(name) or self._archive.getinfo(name).file_size != size:
+            if not _is_safe_path(name) or self._archive.getinfo(name).file_size != size:
                 raise DamagedData(f"its entry {name!r} is not what was signed")
             path = folder / name
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -75,9 +75,9 @@ def is_bundle(file: Path) -> bool:
     try:
         with zipfile.ZipFile(file) as archive:
             return _RECORD in archive.namelist()
-    except _DAMAGE:
+    except _CORRUPTION_ERRORS:
         with file.open("rb") as start:
-            return start.read(len(_START)) == _START
+            return start.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
 
 
 def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path], key: Path) -> str:
@@ -112,16 +112,18 @@ def open_bundle(file: Path) -> Iterator[Bundle]:
     """
     try:
         with zipfile.ZipFile(file) as archive:
-            yield _opened(archive)
+            yield _verify_bundle(archive)
     except TondoError as error:
         raise type(error)(f"{file.name} was rejected: {error.what}", error.hint) from None
-    except _DAMAGE as error:
-        raise DamagedData(f"{file.name} was rejected: it is damaged ({error})", _AGAIN) from None
+    except _CORRUPTION_ERRORS as error:
+        raise DamagedData(
+            f"{file.name} was rejected: it is damaged ({error})", _REEXPORT_HINT
+        ) from None
 
 
-def _opened(archive: zipfile.ZipFile) -> Bundle:
-    if any(each.compress_type not in _COMPRESSED for each in archive.infolist()):
-        raise DamagedData("it uses an unsupported compression method", _AGAIN)
+def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
+    if any(each.compress_type not in _COMPRESSION_METHODS for each in archive.infolist()):
+        raise DamagedData("it uses an unsupported compression method", _REEXPORT_HINT)
     if _SIGNATURE not in archive.namelist():
         raise BadInput("it is not signed", "Create the file with tondo models export.")
     content = _read(archive, _RECORD)
@@ -131,7 +133,7 @@ def _opened(archive: zipfile.ZipFile) -> Bundle:
     except (TypeError, ValueError):
         is_signed = False
     if not is_signed:
-        raise DamagedData("it was altered after it was signed", _AGAIN)
+        raise DamagedData("it was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
     if record["format"] != FORMAT:
         raise BadInput(f"its format is {record['format']}, not {FORMAT}", "Upgrade Tondo.")
@@ -139,12 +141,12 @@ def _opened(archive: zipfile.ZipFile) -> Bundle:
 
 
 def _read(archive: zipfile.ZipFile, name: str) -> bytes:
-    if archive.getinfo(name).file_size > _MOST_RECORD_BYTES:
-        raise BadInput(f"its entry {name} is larger than {_MOST_RECORD_BYTES / 1e6:.0f} MB")
+    if archive.getinfo(name).file_size > _MAX_RECORD_BYTES:
+        raise BadInput(f"its entry {name} is larger than {_MAX_RECORD_BYTES / 1e6:.0f} MB")
     return archive.read(name)
 
 
-def _is_below(name: str) -> bool:
+def _is_safe_path(name: str) -> bool:
     """Whether a relative path stays below the folder that it starts from."""
     path = PurePosixPath(name)
     is_plain = path.as_posix() == name and bool(path.parts)

@@ -12,25 +12,25 @@ from tondo.app.control.client import control
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import CompressionResult, CompressionVariant
-from tondo.app.models.service.rebuild import RecordedRun, recorded_run, training_again
+from tondo.app.models.service.rebuild import RecordedRun, recorded_run, retraining_slot
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Run
-from tondo.app.runs.service.run_folder import at_work
-from tondo.app.runs.service.served_training import SERVED_AT, logged_features, versions_that_read
-from tondo.app.runs.service.trainers import near_trainer
+from tondo.app.runs.service.run_folder import hold_run_lock
+from tondo.app.runs.service.served_training import SERVED_AT, compatible_versions, logged_features
+from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.compression.variants import ORIGINAL, Variant, choose, variants
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs
 from tondo.training.steps import RunContext
-from tondo.training.trainers.port import LateTrainer
+from tondo.training.trainers.port import LazyTrainer
 
-_MOST_SERVED = 200_000
-_USUAL_LOSS = 0.005
+_MAX_SERVED_ROWS = 200_000
+_DEFAULT_MAX_LOSS = 0.005
 """The default maximum loss, as a fraction of the primary metric."""
 
 
@@ -39,7 +39,7 @@ def compress(
     version: ModelVersion,
     max_loss: float | None,
     register: bool,
-    advance: Advance,
+    advance: ProgressCallback,
 ) -> CompressionResult:
     """Evaluates variants on a version's test rows and picks the cheapest acceptable one.
 
@@ -53,7 +53,7 @@ def compress(
             f"{version.name} has two towers, which cannot be compressed",
             "Train it with smaller layers: --set hidden=[32]",
         )
-    limit = abs(version.primary or 0.0) * _USUAL_LOSS if max_loss is None else max_loss
+    limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
     advance("find the inputs", 0, 0)
     with recorded_run(platform, version) as run:
         context = RunContext(
@@ -61,12 +61,12 @@ def compress(
             run.frame,
             run.folder.name,
             run.folder,
-            LateTrainer(partial(near_trainer, run.model)),  # a worker takes longer to start
+            LazyTrainer(partial(in_process_trainer, run.model)),  # a worker takes longer to start
             platform.clock,
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
-        served = _served(platform, run.frame.plan)
-        with training_again(platform, version, run):
+        served = _served_features(platform, run.frame.plan)
+        with retraining_slot(platform, version, run):
             candidates, impossible = variants(context, version.version, package, limit, served)
         best, why = choose(candidates, limit)
         is_new = register and best.name != ORIGINAL
@@ -78,22 +78,28 @@ def compress(
             "notMade": impossible,
             "picked": best.name,
             "why": why,
-            "registered": _registered(platform, version, run, best, advance) if is_new else None,
+            "registered": _register_variant(platform, version, run, best, advance)
+            if is_new
+            else None,
         }
 
 
-def _served(platform: Platform, plan: ServicePlan) -> pa.Table | None:
+def _served_features(platform: Platform, plan: ServicePlan) -> pa.Table | None:
     """The newest logged features of the service, None if there are none."""
     with platform.gallery() as gallery:
-        versions = versions_that_read(platform, gallery, plan)
+        versions = compatible_versions(platform, gallery, plan)
     _, rows = logged_features(platform.lake(), plan, versions)
     if rows is None or not rows.num_rows:
         return None
-    return rows.sort_by([(SERVED_AT, "descending")]).slice(0, _MOST_SERVED)
+    return rows.sort_by([(SERVED_AT, "descending")]).slice(0, _MAX_SERVED_ROWS)
 
 
-def _registered(
-    platform: Platform, version: ModelVersion, run: RecordedRun, best: Variant, advance: Advance
+def _register_variant(
+    platform: Platform,
+    version: ModelVersion,
+    run: RecordedRun,
+    best: Variant,
+    advance: ProgressCallback,
 ) -> TrainingResult:
     """Registers a variant in a new run, with the original's rows and gates."""
     lineage, id = version.lineage, new_run_id(version.family)
@@ -112,7 +118,10 @@ def _registered(
     why = f"{best.name} variant of {version.name}"
     request = RunRequest(version.family, {}, run_id=id, why=why)
     model = replace(best.model, baselines=(), step_resources={})  # it is trained already
-    with control(platform, f"tondo models compress {version.name}") as commands, at_work(folder):
+    with (
+        control(platform, f"tondo models compress {version.name}") as commands,
+        hold_run_lock(folder),
+    ):
         return Run(
             platform=platform,
             request=request,

@@ -9,28 +9,28 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import ModelDifference
 from tondo.app.models.service.rebuild import recorded_run
-from tondo.app.runs.service.trainers import near_trainer
+from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.fingerprint import covers
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
-from tondo.training.comparison import FEWEST_ROWS, unseen_rows
+from tondo.training.comparison import MIN_UNSEEN_ROWS, unseen_rows
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.numbers import difference
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.label_change import Label, label_change
-from tondo.training.learned_rows import learned_rows
+from tondo.training.learned_rows import load_seen_rows
 from tondo.training.metrics import MEASURES, Outcomes
 from tondo.training.package import Package, load_package
 from tondo.training.steps import RunContext
-from tondo.training.trainers.port import LateTrainer
+from tondo.training.trainers.port import LazyTrainer
 
 if TYPE_CHECKING:
     from tondo.training.artifacts import ArtifactStore
 
 
 def measure_difference(
-    platform: Platform, first: ModelVersion, second: ModelVersion, advance: Advance
+    platform: Platform, first: ModelVersion, second: ModelVersion, advance: ProgressCallback
 ) -> ModelDifference:
     """Compares two versions' primary metric on the newer version's test rows.
 
@@ -46,9 +46,15 @@ def measure_difference(
     packages = {v.name: _package(platform.artifacts(), v) for v in (first, second)}
     advance("find the rows", 0, 0)
     with recorded_run(platform, newer) as run:
-        trainer = LateTrainer(partial(near_trainer, run.model))
+        trainer = LazyTrainer(partial(in_process_trainer, run.model))
         context = RunContext(
-            run.model, run.frame, run.folder.name, run.folder, trainer, platform.clock, _silent
+            run.model,
+            run.frame,
+            run.folder.name,
+            run.folder,
+            trainer,
+            platform.clock,
+            _ignore_progress,
         )
         test = (run.model.prepare or steps.prepare)(context).test
         other = packages[older.name]
@@ -56,11 +62,11 @@ def measure_difference(
         if other.manifest.answer != answer or not covers(run.frame.plan, other.plan):
             what = f"{older.name} has different outputs or features than {newer.name}"
             raise BadInput(what, "Retrain the older version.")
-        unseen, _ = unseen_rows(run.model, test, learned_rows(older, platform.home.training_sets))
-        if len(unseen) < min(FEWEST_ROWS, len(test.label)):
+        unseen, _ = unseen_rows(run.model, test, load_seen_rows(older, platform.home.training_sets))
+        if len(unseen) < min(MIN_UNSEEN_ROWS, len(test.label)):
             what = f"{older.name} may have been trained on the test rows of {newer.name}"
             raise BadInput(what, "Train a version that is tested on newer rows.")
-        rows = [_scored(packages[version.name], test).take(unseen) for version in (first, second)]
+        rows = [_score(packages[version.name], test).take(unseen) for version in (first, second)]
     metric = newer.primary_metric
     first_value, second_value = [MEASURES[answer.kind][metric](each, answer) for each in rows]
     change, margin = difference(rows[0], rows[1], answer, metric)
@@ -83,9 +89,9 @@ def _package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
     return load_package(artifacts.path(version.digest), version.digest)
 
 
-def _scored(package: Package, test: Split) -> Outcomes:
+def _score(package: Package, test: Split) -> Outcomes:
     return outcomes(test, package.open_runtime().predict(package.prepare_table(test.table)))
 
 
-def _silent(_: object) -> None:
+def _ignore_progress(_: object) -> None:
     """Ignores progress updates, since preparing rows is quick."""

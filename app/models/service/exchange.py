@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.access.signing import own_key, read_key
+from tondo.app.access.signing import installation_public_key, read_key
 from tondo.app.catalog.model_versions import find_version
-from tondo.app.catalog.run_status import held_by, is_open
+from tondo.app.catalog.run_status import gate_failure, is_open
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
@@ -24,7 +24,7 @@ from tondo.app.models.service.bundle import (
 )
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
@@ -43,7 +43,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
         if is_open(catalog, version):
             what = f"the run of {version.name} has not finished, so its gates are still pending"
             raise Conflict(what, "Wait for the run to finish.")
-        held = held_by(catalog, version)
+        held = gate_failure(catalog, version)
     check_whole(version)
     paths = {name: platform.artifacts().path(digest) for name, digest in _artifacts(version)}
     with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.absolute().parent) as folder:
@@ -55,7 +55,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
 
 
 def import_file(
-    platform: Platform, request: RunRequest, trust: Iterable[str], advance: Advance
+    platform: Platform, request: RunRequest, trust: Iterable[str], advance: ProgressCallback
 ) -> TrainingResult | ImportedModel:
     """Registers a model file, or a version that another installation exported.
 
@@ -89,7 +89,7 @@ def import_version(
     Importing it again has no effect, except that a pruned package is stored again. Raises BadInput
     or DamagedData, with nothing written, for a file that is not from a trusted installation.
     """
-    installation_key = own_key(platform.home.signing_key)
+    installation_key = installation_public_key(platform.home.signing_key)
     trusted_keys = {*trusted, *platform.settings.models.keys, installation_key}
     with open_bundle(file) as bundle:
         if bundle.signer not in trusted_keys:

@@ -9,22 +9,22 @@ from tempfile import TemporaryDirectory
 
 from tondo.app.errors import NotFound
 
-_OF_MLFLOW = ("models:/", "runs:/")
+_MLFLOW_SCHEMES = ("models:/", "runs:/")
 
 
 @contextmanager
 def model_file(source: str | Path) -> Iterator[Path]:
     """Yields the model file for a path, an MLflow model folder or an MLflow URI."""
-    from tondo.training.package.mlflow import file_in
+    from tondo.training.package.mlflow import pack_mlflow_model
 
     with TemporaryDirectory(prefix="tondo-mlflow-") as temp_dir:
         scratch, path = Path(temp_dir), Path(source)
-        if str(source).startswith(_OF_MLFLOW):
-            path = _downloaded(str(source), scratch / "saved")
-        yield file_in(path, scratch) if path.is_dir() else path
+        if str(source).startswith(_MLFLOW_SCHEMES):
+            path = _download(str(source), scratch / "saved")
+        yield pack_mlflow_model(path, scratch) if path.is_dir() else path
 
 
-def _downloaded(address: str, folder: Path) -> Path:
+def _download(address: str, folder: Path) -> Path:
     from mlflow.artifacts import download_artifacts
     from mlflow.exceptions import MlflowException
 

@@ -14,20 +14,20 @@ from typing import Any
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import SPECS, DeploymentSpec
 from tondo.app.control.client import control, controlled_gallery
-from tondo.app.data.service.served_log import may_have_answered
+from tondo.app.data.service.served_log import may_have_served
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import ModelPruningCandidate, ModelPruningResult
 from tondo.app.runs.service.runs import current_state
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import DAY
 from tondo.training.gallery import Gallery, ModelVersion, having, reasons_to_keep
 
-_AT_ONCE = 1_000
+_BATCH_SIZE = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class Old:
+class PruningCandidate:
     """An old version, the size of its package, and the reason to keep it, if there is one."""
 
     version: ModelVersion
@@ -38,29 +38,29 @@ class Old:
         """Returns the JSON form used by ``tondo models prune``."""
         return {
             "version": self.version.name,
-            "createdAt": written(self.version.created_at),
+            "createdAt": format_time(self.version.created_at),
             "bytes": self.bytes,
             "keptFor": self.kept_for,
         }
 
 
 @dataclass(frozen=True, slots=True)
-class Pruning:
+class PruningPlan:
     """A pruning plan. ``left`` holds packages left over from an interrupted prune."""
 
     before: int
-    old: tuple[Old, ...]
+    old: tuple[PruningCandidate, ...]
     left: Mapping[str, int]
 
     @property
-    def going(self) -> list[Old]:
+    def to_prune(self) -> list[PruningCandidate]:
         """The versions that lose their packages."""
         return [each for each in self.old if not each.kept_for]
 
     @property
     def sizes(self) -> dict[str, int]:
         """The packages to delete, with their sizes."""
-        return {**self.left, **{each.version.digest: each.bytes for each in self.going}}
+        return {**self.left, **{each.version.digest: each.bytes for each in self.to_prune}}
 
     def data(self) -> ModelPruningResult:
         """The old versions, and the bytes that are freed."""
@@ -71,10 +71,14 @@ class Pruning:
         }
 
 
-def plan_pruning(platform: Platform, keep: int, older_than: int) -> Pruning:
+def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
     """Finds versions older than ``older_than`` µs, except each family's newest ``keep``."""
     before, artifacts = platform.clock.now() - older_than, platform.artifacts()
-    needs, reasons, left = _needs(platform), list[tuple[ModelVersion, str]](), dict[str, int]()
+    needs, reasons, left = (
+        _usage_lookup(platform),
+        list[tuple[ModelVersion, str]](),
+        dict[str, int](),
+    )
     with platform.gallery() as gallery:
         for family in gallery.families():
             versions = gallery.list(family)
@@ -94,23 +98,25 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> Pruning:
             return next((f"package of {name}" for name in users), "")
 
         old = [
-            Old(version, artifacts.size(version.digest), why or sharing_reason(version))
+            PruningCandidate(
+                version, artifacts.size(version.digest), why or sharing_reason(version)
+            )
             for version, why in reasons
         ]
-    return Pruning(before, tuple(old), left)
+    return PruningPlan(before, tuple(old), left)
 
 
-def prune(platform: Platform, plan: Pruning, caller: str) -> int:
+def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
     """Marks the versions and deletes their packages; returns the bytes that this freed.
 
     Versions that came into use after planning are skipped.
     """
-    needs = _needs(platform)
-    names = [(v.family, v.version) for old in plan.going if not needs(v := old.version)]
+    needs = _usage_lookup(platform)
+    names = [(v.family, v.version) for old in plan.to_prune if not needs(v := old.version)]
     with control(platform, caller) as commands:
         gallery = controlled_gallery(platform, commands)
-        for start in range(0, len(names), _AT_ONCE):
-            gallery.prune(names[start : start + _AT_ONCE], actor=whoami())
+        for start in range(0, len(names), _BATCH_SIZE):
+            gallery.prune(names[start : start + _BATCH_SIZE], actor=whoami())
     artifacts, freed = platform.artifacts(), 0
     # Copying a home resets file times, so require an age of at most one day.
     before = max(plan.before, platform.clock.now() - DAY)
@@ -121,7 +127,7 @@ def prune(platform: Platform, plan: Pruning, caller: str) -> int:
     return freed
 
 
-def _needs(platform: Platform) -> Callable[[ModelVersion], str]:
+def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     """Returns a function that names the resource using a version, or "" if it is unused.
 
     All versions of a family are in use while it trains. So are versions in the prediction log,
@@ -133,13 +139,16 @@ def _needs(platform: Platform) -> Callable[[ModelVersion], str]:
     trained = {r.resource.spec["model"]: r.resource.address for r in runs if r.status.phase in OPEN}
     deployed = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
     families = {DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployed}
-    has_answered = cache(partial(may_have_answered, platform.lake()))
+    has_answered = cache(partial(may_have_served, platform.lake()))
     users: dict[Any, str] = {}
     """The resources that need a version, by its family and number or by its digest."""
     for stored in resources:
         spec, detail = stored.resource.spec, stored.status.detail
         family = spec.get("family") or families.get(spec.get("model", ""))
-        versions = [*((family, number) for number in _numbers([spec, detail])), *_digests(detail)]
+        versions = [
+            *((family, number) for number in _version_numbers([spec, detail])),
+            *_digests(detail),
+        ]
         users |= dict.fromkeys(versions, stored.resource.address)
 
     def used_by(v: ModelVersion) -> str:
@@ -149,7 +158,7 @@ def _needs(platform: Platform) -> Callable[[ModelVersion], str]:
     return used_by
 
 
-def _numbers(data: Any) -> Iterator[int]:
+def _version_numbers(data: Any) -> Iterator[int]:
     """Yields every version number in a resource's data, including rollback targets."""
     if isinstance(data, Mapping):
         number = str(data.get("version")).removeprefix("@")
@@ -159,7 +168,7 @@ def _numbers(data: Any) -> Iterator[int]:
     elif not isinstance(data, list | tuple):
         return
     for part in data:
-        yield from _numbers(part)
+        yield from _version_numbers(part)
 
 
 def _digests(data: Any) -> Iterator[str]:

@@ -18,8 +18,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import RebuiltModel
 from tondo.app.projects.service.loading.paths import load_library, load_model
-from tondo.app.runs.service.compute_usage import metered, unrecorded_file
-from tondo.app.runs.service.model_files import model_file, sent_for
+from tondo.app.runs.service.compute_usage import track_usage, unrecorded_file
+from tondo.app.runs.service.model_files import model_file, uploaded_project
 from tondo.app.runs.service.request import new_run_id
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.training_quota import training_slot
@@ -30,7 +30,7 @@ from tondo.features.offline.join import local_join
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.training_set import rebuild as rebuild_set
 from tondo.features.reading.files import file_digest
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import import_folders
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, student
@@ -43,8 +43,8 @@ from tondo.training.package.samples import scores_of
 from tondo.training.package.validation import difference_from_recorded
 from tondo.training.provenance import CodeState, code_state, environment
 from tondo.training.run import RunInputs, RunPorts, run_steps
-from tondo.training.trainers.estimators.opaque import trusting_probes
-from tondo.training.trainers.named_outputs import rebuilding
+from tondo.training.trainers.estimators.opaque import trust_probes
+from tondo.training.trainers.named_outputs import rebuild_mode
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -80,29 +80,31 @@ def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[Recorded
         frame = TrainingFrame(plan, (_rows(platform, version, folder),), record)
         model = load_model(file).with_settings(lineage.parameters)
         model = replace(model, family=version.family, service=version.service)
-        model = _as_trained(platform, version, model)
+        model = _restore_train_step(platform, version, model)
         yield RecordedRun(file, model, frame, folder)
 
 
 @contextmanager
-def training_again(platform: Platform, version: ModelVersion, run: RecordedRun) -> Iterator[None]:
+def retraining_slot(platform: Platform, version: ModelVersion, run: RecordedRun) -> Iterator[None]:
     """Charges training that happens outside a run to the project's quota.
 
     Raises Conflict if the project cannot start another training run.
     """
     with (
         training_slot(platform, version.family, new_run_id(version.family)),
-        metered(unrecorded_file(platform.home, platform.clock, version.family)),
+        track_usage(unrecorded_file(platform.home, platform.clock, version.family)),
         user_errors(import_folders(run.file)[1]),
     ):
         yield
 
 
-def _gone(version: ModelVersion, what: str, hint: str) -> NotFound:
+def _missing_input_error(version: ModelVersion, what: str, hint: str) -> NotFound:
     return NotFound(f"{version.name} cannot be rebuilt: {what}", hint)
 
 
-def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -> CanvasModel:
+def _restore_train_step(
+    platform: Platform, version: ModelVersion, model: CanvasModel
+) -> CanvasModel:
     """Restores the version's train step. A distilled model needs its teacher."""
     parameters = version.lineage.parameters
     if STUDENT_OF not in parameters:
@@ -110,7 +112,7 @@ def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -
     with platform.gallery() as gallery:
         teacher = gallery.get(version.family, parameters[STUDENT_OF])
     if SERVED_ROWS in parameters:
-        raise _gone(
+        raise _missing_input_error(
             version,
             "it was trained on served rows, which are not kept",
             f"Create a new variant: tondo models compress {teacher.name} --register",
@@ -123,17 +125,17 @@ def _as_trained(platform: Platform, version: ModelVersion, model: CanvasModel) -
 def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
     """Yields the original model file, from the recorded commit or an unchanged working tree."""
     lineage = version.lineage
-    file = model_file(platform, version.family, sent_for(platform.home, lineage.run_id))
+    file = model_file(platform, version.family, uploaded_project(platform.home, lineage.run_id))
     project = import_folders(file)[1]
     with tempfile.TemporaryDirectory(prefix="tondo-rebuild-") as folder:
-        if lineage.commit and not lineage.dirty and _checked_out(project, lineage.commit, folder):
+        if lineage.commit and not lineage.dirty and _check_out(project, lineage.commit, folder):
             path = Path(folder) / file.relative_to(project)
             if path.exists() and code_state(path.parent).digest == lineage.code_digest:
                 yield path
                 return
         if code_state(file.parent).digest != lineage.code_digest:
             why = "was not committed" if lineage.dirty else f"is not in commit {lineage.commit}"
-            raise _gone(
+            raise _missing_input_error(
                 version,
                 f"its code is gone: {file.parent} has changed since, and {why}",
                 "Commit a model before training it.",
@@ -141,7 +143,7 @@ def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
         yield file
 
 
-def _checked_out(project: Path, commit: str, folder: str) -> bool:
+def _check_out(project: Path, commit: str, folder: str) -> bool:
     """Extracts the project at a commit into a folder; returns False if Git fails."""
     command = ["git", "-C", str(project), "archive", "--format=tar", commit, "."]
     try:
@@ -160,11 +162,15 @@ def _rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
         served = platform.home.training / version.lineage.run_id / "served.parquet"
         if served.exists():
             return served
-        raise _gone(version, f"the served rows of its run are gone: {served}", "Train it again.")
+        raise _missing_input_error(
+            version, f"the served rows of its run are gone: {served}", "Train it again."
+        )
     try:
         rows = load_training_set(platform.home.training_sets / id)
     except NotFound:
-        raise _gone(version, f"its training set {id} is gone", "Train it again.") from None
+        raise _missing_input_error(
+            version, f"its training set {id} is gone", "Train it again."
+        ) from None
     if rows.erased:
         raise Conflict(
             f"{version.name} cannot be rebuilt: rows of its training set {id}, or events behind "
@@ -190,7 +196,7 @@ def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
         name for name, digest in version.lineage.features.items() if features.get(name) != digest
     ]
     if changed:
-        raise _gone(
+        raise _missing_input_error(
             version,
             f"its package is gone, and {', '.join(changed)} has been redefined",
             "Restore the package, or the definitions that the version was trained with.",
@@ -198,13 +204,13 @@ def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
     return plan
 
 
-def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> RebuiltModel:
+def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback) -> RebuiltModel:
     """Trains the version again and compares the digests; stores the package if it was lost.
 
     Raises DamagedData if the result differs, as well as the errors of ``recorded_run``.
     """
     advance("find the inputs", 0, 0)
-    with recorded_run(platform, version) as run, training_again(platform, version, run):
+    with recorded_run(platform, version) as run, retraining_slot(platform, version, run):
         ports = RunPorts(
             MemoryGallery(platform.clock),
             platform.artifacts(),
@@ -213,13 +219,13 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> Rebu
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         inputs = RunInputs(run.folder.name, {version.service: run.frame}, run.folder, CodeState(""))
-        with trusting_probes(version.framework != "python"), rebuilding():
+        with trust_probes(version.framework != "python"), rebuild_mode():
             outputs = run_steps(run.model, inputs, ports, "assemble").outputs
         package = outputs["assemble"].value
         if package.digest != version.digest:
             package = with_earlier_baseline(package, outputs["prepare"].value)
         if package.digest != version.digest:
-            raise _different(platform, version, package)
+            raise _digest_mismatch_error(platform, version, package)
         was_lost = version.digest not in ports.artifacts
         ports.artifacts.put(package.path)
     if version.pruned_at is not None:
@@ -229,7 +235,9 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> Rebu
     return {"version": version.name, "digest": version.digest, "restored": was_lost}
 
 
-def _different(platform: Platform, version: ModelVersion, rebuilt: Package) -> DamagedData:
+def _digest_mismatch_error(
+    platform: Platform, version: ModelVersion, rebuilt: Package
+) -> DamagedData:
     recorded, current = version.lineage.environment, environment()
     # Ignore libraries that were not recorded, since their earlier versions are unknown.
     changed = [

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import orjson
 
 from tondo.app.catalog.model_versions import find_version, main_metrics
-from tondo.app.catalog.production import held
+from tondo.app.catalog.production import gate_block_reason
 from tondo.app.catalog.run_status import is_open
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.catalog.store import Catalog
@@ -38,17 +38,17 @@ from tondo.app.models.results import (
 )
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.run_search import read_condition
-from tondo.app.times import read_moment, written
+from tondo.app.times import format_time, parse_time
 from tondo.training import gallery as registry
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 
 if TYPE_CHECKING:
     from tondo.training.evaluation_page import Costs
     from tondo.training.package import Package
 
-_TIMES = frozenset({"created", "expires"})
-_NEWEST_FIRST = _TIMES | {"version"}
+_TIME_FIELDS = frozenset({"created", "expires"})
+_NEWEST_FIRST = _TIME_FIELDS | {"version"}
 
 
 def versions(platform: Platform, family: str | None = None) -> list[ListedModel]:
@@ -58,7 +58,7 @@ def versions(platform: Platform, family: str | None = None) -> list[ListedModel]
         return [row for each in families for row in rows(gallery, gallery.list(each))]
 
 
-def on_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
+def model_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
     """Returns a version's full registry record."""
     return {
         "family": version.family,
@@ -119,8 +119,8 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
             extras["parts"] = list(package.parts)
         if package.has_own_code:
             with platform.catalog() as catalog:
-                extras["code"] = _code_of(catalog, version, package)
-    return {**on_record(gallery, version), "costs": costs, **extras}
+                extras["code"] = _describe_code(catalog, version, package)
+    return {**model_record(gallery, version), "costs": costs, **extras}
 
 
 def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
@@ -135,13 +135,13 @@ def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
 def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     """Returns the input tables that had files ingested after the version was created."""
     # These load Arrow, which the other commands on models do not need.
-    from tondo.app.data.service.origins import origins_in
+    from tondo.app.data.service.origins import read_origins
     from tondo.features.offline.loaded_files import file_digests
 
     lineage, tables = version.lineage, set(version.lineage.snapshots)
     if lineage.training_set:
         with suppress(DamagedData):
-            origins = origins_in(platform.home.training_sets / lineage.training_set)
+            origins = read_origins(platform.home.training_sets / lineage.training_set)
             tables |= {origin.table for origin in origins}
     return [
         table
@@ -153,12 +153,12 @@ def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     ]
 
 
-def _code_of(catalog: Catalog, version: ModelVersion, package: Package) -> ModelCode:
+def _describe_code(catalog: Catalog, version: ModelVersion, package: Package) -> ModelCode:
     """Describes a version's custom code, who registered it, and why it was not converted."""
-    from tondo.training.package.own_code.archive import read_about
+    from tondo.training.package.own_code.archive import read_metadata
     from tondo.training.package.runtimes import FILES
 
-    metadata, line = read_about(package.path / FILES["python"]), version.lineage
+    metadata, line = read_metadata(package.path / FILES["python"]), version.lineage
     run = catalog.find("Run", line.run_id)
     by = run.status.detail.get("by") if run else line.origin.get("imported_by")
     code: ModelClass = {}
@@ -168,7 +168,9 @@ def _code_of(catalog: Catalog, version: ModelVersion, package: Package) -> Model
     return {**code, "registeredBy": by or "unknown"}
 
 
-def page_of(platform: Platform, version: ModelVersion, out: Path, costs: Costs) -> Path:
+def write_evaluation_page(
+    platform: Platform, version: ModelVersion, out: Path, costs: Costs
+) -> Path:
     """Writes the evaluation page to ``out``. Raises NotFound for a version that has none."""
     from tondo.training.evaluation_page import write_page
 
@@ -215,7 +217,7 @@ def move_alias(
                     what = f"the run of {version.name} has not finished"
                     hint = "Wait for the run to finish, or add --force and --reason."
                     raise Conflict(f"{what}, so its gates are still pending", hint)
-                why = held(catalog, gallery, version)
+                why = gate_block_reason(catalog, gallery, version)
     move: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
     if current == version.version:
         return {**move, "nothingToDo": True}
@@ -251,7 +253,7 @@ def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
     """Every move of a family's aliases."""
     return [
         {
-            "at": written(move.at),
+            "at": format_time(move.at),
             "alias": move.alias,
             "to": move.to,
             "previous": move.previous,
@@ -262,11 +264,11 @@ def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
     ]
 
 
-def aliases_then(history: Sequence[AliasMove], moment: int) -> list[AliasAtTime]:
+def aliases_as_of(history: Sequence[AliasMove], moment: int) -> list[AliasAtTime]:
     """The version of each alias at a time, in UTC µs."""
     names = sorted({move.alias for move in history})
     return [
-        {"alias": name, "version": number, "at": written(moment)}
+        {"alias": name, "version": number, "at": format_time(moment)}
         for name in names
         if (number := registry.alias_at(history, name, moment)) is not None
     ]
@@ -288,9 +290,9 @@ def rows(gallery: Gallery, versions: Iterable[ModelVersion]) -> Iterator[ListedM
             "framework": version.framework,
             "digest": version.digest,
             "owner": version.owner,
-            "createdAt": written(version.created_at),
+            "createdAt": format_time(version.created_at),
             "labels": dict(version.labels),
-            "prunedAt": None if version.pruned_at is None else written(version.pruned_at),
+            "prunedAt": None if version.pruned_at is None else format_time(version.pruned_at),
         }
 
 
@@ -316,11 +318,11 @@ def search(
     parts = map(read_condition, conditions)
     query = registry.Search(
         tuple(
-            registry.Condition(n, sign, read_moment(v) if n in _TIMES else v)
+            registry.Condition(n, sign, parse_time(v) if n in _TIME_FIELDS else v)
             for n, sign, v in parts
         ),
         by,
-        descending=by in RISING | _NEWEST_FIRST,
+        descending=by in HIGHER_IS_BETTER | _NEWEST_FIRST,
         limit=limit,
         after=last,
     )

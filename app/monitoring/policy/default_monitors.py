@@ -8,7 +8,7 @@ from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import (
     DEFAULT_MONITOR_LABELS,
     Resource,
-    Stored,
+    StoredResource,
     is_default_monitor,
     make,
 )
@@ -23,7 +23,7 @@ def default_name(deployment: str) -> str:
 
 
 def monitors_to_change(
-    deployments: Iterable[Resource], monitors: Sequence[Stored]
+    deployments: Iterable[Resource], monitors: Sequence[StoredResource]
 ) -> list[Put | Delete]:
     """Returns the changes that leave one default monitor per deployed version or alias.
 

@@ -10,12 +10,12 @@ from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.durations import DAY
 from tondo.training.gallery import ModelVersion
 
-_RECENT = 30 * DAY
+_MAX_CHECK_AGE = 30 * DAY
 """The maximum age of a consistency check of served features."""
 
 
 @dataclass(frozen=True, slots=True)
-class Deployed:
+class DeploymentFacts:
     """A deployment's tier, safeguards and monitoring results.
 
     ``monitors`` has the phase of each monitor of its family. ``checked`` is when its features were
@@ -77,7 +77,9 @@ def examine(
         yield Finding("expiry", is_valid, text, "Train a new version.")
 
 
-def examine_use(deployed: Deployed, family: str, service: str, now: int) -> Iterator[Finding]:
+def examine_deployment(
+    deployed: DeploymentFacts, family: str, service: str, now: int
+) -> Iterator[Finding]:
     """Yields the findings for a model's deployment."""
     phases = deployed.monitors
     bad = ", ".join(f"Monitor/{n} is {p}" for n, p in phases.items() if p in ("Drifted", "Stale"))
@@ -91,7 +93,7 @@ def examine_use(deployed: Deployed, family: str, service: str, now: int) -> Iter
             "drift", not (bad or unchecked), bad or unchecked or "no drift", "Run tondo why."
         )
     at, different = deployed.checked or (0, 0)
-    is_recent = at >= now - _RECENT
+    is_recent = at >= now - _MAX_CHECK_AGE
     text = f"{different} served features differed" if different else "served features are correct"
     yield Finding(
         "features",

@@ -17,7 +17,7 @@ from tondo.app.check_failures import failure_of
 from tondo.app.control.client import Control, control
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.results.drift import (
     DriftRuleDecision,
@@ -25,21 +25,21 @@ from tondo.app.monitoring.results.drift import (
     MonitorCheck,
     RecordedDriftCheck,
 )
-from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
+from tondo.app.monitoring.service.drift import DriftResult, check_drift, evaluate_rules, run_reason
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.runs.service.training import begin
+from tondo.app.runs.service.training import start_or_run_locally
 from tondo.features.errors import is_transient
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 
 Train = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"
-_KEPT = 60
+_MAX_RESULTS = 60
 """The number of check results retained per monitor."""
-_WHO = "tondo monitor"
+_COMMAND = "tondo monitor"
 
 
 def check_monitor(
-    platform: Platform, name: str, end: int, advance: Advance, *, acts: bool = False
+    platform: Platform, name: str, end: int, advance: ProgressCallback, *, acts: bool = False
 ) -> MonitorCheck:
     """Compares the monitor's window before ``end`` (UTC µs) with a version's training data.
 
@@ -50,11 +50,11 @@ def check_monitor(
     spec, before = MonitorSpec.model_validate(monitor.resource.spec), monitor.status.detail
     try:
         result = check_drift(platform, name, (end - spec.window, end), advance)
-        decisions = decide_by(platform, result)
+        decisions = evaluate_rules(platform, result)
     except Exception as error:
         if acts:  # otherwise the failure would appear only in the job's log
             failures = int(before.get("failures") or 0) + 1
-            with control(platform, _WHO) as commands:
+            with control(platform, _COMMAND) as commands:
                 record_failure(
                     commands, name, failure_of(error).why, platform.clock.now(), failures
                 )
@@ -63,11 +63,13 @@ def check_monitor(
         rule: {"decision": type(decision).__name__, "why": decision.why}
         for rule, decision in decisions.items()
     }
-    action: MonitorAction = {"run": _act_on(platform, result, decisions, before)} if acts else {}
+    action: MonitorAction = (
+        {"run": _apply_decisions(platform, result, decisions, before)} if acts else {}
+    )
     return {**result.data(), "text": result.text, "rules": rules, **action}
 
 
-def _act_on(
+def _apply_decisions(
     platform: Platform,
     result: DriftResult,
     decisions: Mapping[str, Decision],
@@ -77,25 +79,25 @@ def _act_on(
 
     ``before`` is the detail of the monitor's status until now.
     """
-    unconfirmed = _unconfirmed(results(platform.home, result.monitor), result)
-    keep_result(platform.home, result, unconfirmed)
+    unconfirmed = _unconfirmed_drift(results(platform.home, result.monitor), result)
+    save_result(platform.home, result, unconfirmed)
     alert = alert_of(result, decisions)
     if not alert and unconfirmed:
         alert = before.get("alert") or ""  # too few rows do not show that the drift is gone
 
     def record(run: str, alert: str) -> None:
-        with control(platform, _WHO) as commands:
-            record_found(commands, result, run, platform.clock.now(), alert, decisions)
+        with control(platform, _COMMAND) as commands:
+            record_drift_result(commands, result, run, platform.clock.now(), alert, decisions)
 
     record("", alert)  # record the drift even if its run cannot start
     try:
-        run = act(result, decisions, partial(begin, platform))
+        run = act(result, decisions, partial(start_or_run_locally, platform))
     except Exception as error:
         why = failure_of(error).why
         record("", f"{result.text}; retraining failed: {why}")
         if is_transient(error):  # so that the check is repeated soon, not after its interval
             failures = int(before.get("failures") or 0) + 1
-            with control(platform, _WHO) as commands:
+            with control(platform, _COMMAND) as commands:
                 record_failure(commands, result.monitor, why, platform.clock.now(), failures)
         raise
     if run:
@@ -103,7 +105,7 @@ def _act_on(
     return run
 
 
-def _unconfirmed(earlier: Sequence[RecordedDriftCheck], result: DriftResult) -> list[str]:
+def _unconfirmed_drift(earlier: Sequence[RecordedDriftCheck], result: DriftResult) -> list[str]:
     """The columns and segments that drifted before, and now have too few rows to compare."""
     if not earlier or earlier[-1]["version"] != result.version:
         return []
@@ -126,7 +128,7 @@ def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) ->
     for rule, decision in decisions.items():
         if isinstance(decision, Retrain):
             run = new_run_id(result.family)
-            why, by = because(rule, decision), f"Rule/{rule}"
+            why, by = run_reason(rule, decision), f"Rule/{rule}"
             request = RunRequest(result.family, {}, promote=True, run_id=run, why=why, by=by)
             train(replace(request, if_new=True))
             return run
@@ -144,7 +146,7 @@ def alert_of(result: DriftResult, decisions: Mapping[str, Decision]) -> str:
     return result.text
 
 
-def record_found(
+def record_drift_result(
     commands: Control,
     result: DriftResult,
     run: str,
@@ -188,14 +190,14 @@ def _phase(result: DriftResult) -> str:
     return DRIFTED if result.evidence.drifted else STEADY
 
 
-def keep_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
+def save_result(home: Home, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
     """Appends a result to the monitor's history, with any drift that it could not confirm."""
     data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
     if not unconfirmed:
         del data["unconfirmed"]
     path = _path(home, result.monitor)
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_whole(path, [*results(home, result.monitor), data][-_KEPT:])
+    write_json_atomically(path, [*results(home, result.monitor), data][-_MAX_RESULTS:])
 
 
 def results(home: Home, monitor: str) -> list[RecordedDriftCheck]:

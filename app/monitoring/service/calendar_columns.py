@@ -21,7 +21,7 @@ _CYCLES = {
     "year": math.inf,
 }
 """The cycle length (µs) of each date and time component."""
-_LEAST_CYCLES = 4
+_MIN_CYCLES = 4
 """With fewer cycles than this, an incomplete cycle would look like drift."""
 
 
@@ -31,7 +31,7 @@ def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
     return [
         output.column
         for output in plan.outputs
-        if period < _LEAST_CYCLES * cycles.get(output.view, {}).get(f"@{output.feature}", 0)
+        if period < _MIN_CYCLES * cycles.get(output.view, {}).get(f"@{output.feature}", 0)
     ]
 
 

@@ -16,8 +16,8 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.catalog.resources import Stored, is_default_monitor
-from tondo.app.catalog.selecting import Home, homes_of, selects
+from tondo.app.catalog.resources import StoredResource, is_default_monitor
+from tondo.app.catalog.selecting import FamilyScope, family_scopes, rule_applies_to
 from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
@@ -33,18 +33,18 @@ from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck, DriftOmi
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.freshness import Freshness, freshness_of
 from tondo.app.monitoring.service.indirect_texts import compare_texts, indirect_texts
-from tondo.app.monitoring.service.input_ledger import Seen
+from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
-from tondo.app.monitoring.service.served_rows import inputs_seen, served_rows
+from tondo.app.monitoring.service.served_rows import input_histograms, served_rows
 from tondo.app.monitoring.service.watched_version import watched_version
-from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.runs.service.training_quota import TrainingQuotas
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.algebra.view import micros
 from tondo.features.errors import DamagedData
 from tondo.features.offline.join import join_table
 from tondo.features.offline.lake import Condition
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import (
     DriftPolicy,
@@ -54,13 +54,18 @@ from tondo.serving.monitoring import (
     check_segments,
 )
 from tondo.serving.monitoring import check as compare
-from tondo.serving.monitoring.input_counts import SCORE, counted_histogram, histogram_in, score_name
+from tondo.serving.monitoring.input_counts import (
+    SCORE,
+    histogram_from_counts,
+    reference_histogram,
+    score_name,
+)
 from tondo.training.package import Package, load_package
 from tondo.training.package.baseline import binned_values
 from tondo.training.package.columns import text_outputs
 from tondo.training.package.scoring import score_table
 
-_NAMED = 10
+_MAX_NAMES = 10
 """The maximum number of drifted columns, and of segments per column, listed in a summary."""
 Window = tuple[int, int]
 """Start and end in UTC µs; the end is not included."""
@@ -116,28 +121,30 @@ class DriftResult:
             return f"{prefix}: too few rows to compare any column"
         text = f"{prefix}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
         if self.evidence.drifted:
-            text += f": {self._drifted()}"
+            text += f": {self._format_drift()}"
         novel = (each for each in self.report.features if each.novelty and not each.segment)
         if reasons := [f"{each.feature} has {each.novelty}" for each in novel]:
-            text += f"; {_some(reasons)}"
+            text += f"; {_join_names(reasons)}"
         if skipped := len(self.report.skipped):
             text += f"; {skipped} more columns or segments had too few rows to compare"
         return text
 
-    def _drifted(self) -> str:
+    def _format_drift(self) -> str:
         """The drifted columns with their segments, those that drifted most first."""
         segments: dict[str, list[str]] = {}
         for feature in self.report.drifted:
             segments.setdefault(feature.feature, []).append(feature.segment)
-        return _some([column + self._where(names) for column, names in segments.items()])
+        return _join_names(
+            [column + self._format_segments(names) for column, names in segments.items()]
+        )
 
-    def _where(self, segments: Sequence[str]) -> str:
+    def _format_segments(self, segments: Sequence[str]) -> str:
         named = [segment for segment in segments if segment]
         if not named:
             return ""
         if self.is_by_key:  # omit the keys: they cannot be erased from delivered alerts
             named = [f"{len(named)} of the values of {named[0].partition('=')[0]}"]
-        return f" ({'overall and ' if '' in segments else ''}for {_some(named)})"
+        return f" ({'overall and ' if '' in segments else ''}for {_join_names(named)})"
 
     def data(self) -> DriftCheck:
         """Returns the result as JSON-serializable data, most drifted columns first."""
@@ -147,8 +154,8 @@ class DriftResult:
             "monitor": self.monitor,
             "family": self.family,
             "version": self.version,
-            "from": written(start),
-            "until": written(end),
+            "from": format_time(start),
+            "until": format_time(end),
             "rows": self.rows,
             "missing": self.missing,
             "compared": self.evidence.compared,
@@ -160,12 +167,14 @@ class DriftResult:
         }
 
 
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more
+def _join_names(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return ", ".join(names[:_MAX_NAMES]) + more
 
 
-def check_drift(platform: Platform, monitor: str, window: Window, advance: Advance) -> DriftResult:
+def check_drift(
+    platform: Platform, monitor: str, window: Window, advance: ProgressCallback
+) -> DriftResult:
     """Compares the features of a window, and their scores, with a version's training data.
 
     Raises NotFound if the monitor or that version does not exist, BadInput for an unknown column.
@@ -182,10 +191,10 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
         spec = spec.model_copy(update={"alpha": spec.alpha / 2})
     read = cache(partial(_rows, platform, package, version.version, spec, window))
     is_counted = spec.rows == "served" and not spec.segment
-    counts: Seen | None = None
+    counts: InputHistograms | None = None
     missing, report = "", None
     if is_counted:
-        counts, missing = inputs_seen(platform, version.digest, window)
+        counts, missing = input_histograms(platform, version.digest, window)
     if counts is not None:
         calendar = _calendar(package, spec, counts.end - counts.start)
         report = compare_counts(package, counts, spec, calendar)
@@ -213,9 +222,9 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
             training_set = platform.home.training_sets / version.lineage.training_set
             report = report.merge(compare_texts(texts, training_set, read()[0], _policy(spec)))
         except NotFound as error:
-            omissions.append(f"{_some(texts)} could not be compared: {error.what}")
+            omissions.append(f"{_join_names(texts)} could not be compared: {error.what}")
     if calendar and rows:
-        omissions.append(f"the rows span too short a time to compare {_some(calendar)}")
+        omissions.append(f"the rows span too short a time to compare {_join_names(calendar)}")
     if report.score_failure:
         omissions.append(f"scores could not be computed: {report.score_failure}")
     is_by_key = spec.segment in package.plan.key_columns
@@ -241,7 +250,7 @@ def _calendar(package: Package, spec: MonitorSpec, period: int) -> list[str]:
 
 
 def compare_counts(
-    package: Package, inputs: Seen, spec: MonitorSpec, without: Sequence[str] = ()
+    package: Package, inputs: InputHistograms, spec: MonitorSpec, without: Sequence[str] = ()
 ) -> DriftReport | None:
     """Compares what replicas have counted with the package's training data.
 
@@ -253,7 +262,7 @@ def compare_counts(
         return None
     for name, histogram in reference.items():
         window[name] = (
-            counted_histogram(histogram, inputs.counts[name].tolist())
+            histogram_from_counts(histogram, inputs.counts[name].tolist())
             if inputs.counts
             else histogram.count(np.empty(0))
         )
@@ -311,8 +320,8 @@ def _reference(
     """The histograms of the training data that a monitor compares with."""
     baseline = package.baseline()
     bins = {**baseline.features, **{score_name(n): b for n, b in baseline.scores.items()}}
-    names = chosen_columns(spec.columns, [*bins, *indirect_texts(package)])
-    return {n: histogram_in(bins[n]) for n in names if n in bins and n not in without}
+    names = select_columns(spec.columns, [*bins, *indirect_texts(package)])
+    return {n: reference_histogram(bins[n]) for n in names if n in bins and n not in without}
 
 
 def _is_watched(name: str, spec: MonitorSpec) -> bool:
@@ -333,7 +342,7 @@ def _column_name(name: str) -> str:
     return name.replace(":", "__")
 
 
-def chosen_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]:
+def select_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]:
     """The columns that match a pattern (``*``, ``view:*``, ``view:feature``), in order."""
     names = list(columns)
     patterns = sorted({_column_name(pattern) for pattern in patterns})
@@ -352,36 +361,38 @@ def _matches(name: str, pattern: str) -> bool:
     return name == pattern or fnmatchcase(name.partition("[")[0], pattern)
 
 
-def rules_on(stored: Iterable[Stored], monitor: str) -> dict[str, RuleSpec]:
+def rules_for_monitor(stored: Iterable[StoredResource], monitor: str) -> dict[str, RuleSpec]:
     """Returns the drift rules that apply to a monitor, by name.
 
     ``stored`` holds the rules and the resources whose labels they select on.
     """
     resources = {each.resource.address: each.resource for each in stored}
-    home, rules = Home(), {}
+    home, rules = FamilyScope(), {}
     watch = resources.get(f"Monitor/{monitor}")
     if watch is not None and is_default_monitor(watch):
         return {}  # patterns match only user-declared monitors
     if watch is not None:
-        family = homes_of(resources.values()).get(watch.spec["family"], home)
+        family = family_scopes(resources.values()).get(watch.spec["family"], home)
         home = replace(family, project=watch.project)
     for _, rule in sorted(resources.items()):
         if rule.kind == "Rule" and rule.spec.get("when", DRIFT) == DRIFT:
             spec = RuleSpec.model_validate(rule.spec)
-            if selects(rule.project, spec, monitor, home):
+            if rule_applies_to(rule.project, spec, monitor, home):
                 rules[rule.name] = spec
     return rules
 
 
-def decide_by(platform: Platform, result: DriftResult) -> dict[str, Decision]:
+def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Decision]:
     """The current decision of each of the monitor's rules, by the rule's name."""
     with platform.catalog() as catalog:
         labelled = ("Deployment", "ModelFamily", "Monitor", "Project")
-        runs = catalog.starting("Run", f"{result.family}-")
+        runs = catalog.list_by_prefix("Run", f"{result.family}-")
         stored = (*catalog.list("Rule", *labelled), *runs)
     now = platform.clock.now()
-    rules = rules_on(stored, result.monitor)
-    decisions = {n: apply_rule(spec, result, began(stored, n), now) for n, spec in rules.items()}
+    rules = rules_for_monitor(stored, result.monitor)
+    decisions = {
+        n: apply_rule(spec, result, run_start_times(stored, n), now) for n, spec in rules.items()
+    }
     is_retraining = any(isinstance(each, Retrain) for each in decisions.values())
     spent = TrainingQuotas(platform).over(result.family) if is_retraining else ""
     return {
@@ -408,12 +419,12 @@ def apply_rule(rule: RuleSpec, result: DriftResult, earlier: Sequence[int], now:
     return decision
 
 
-def because(rule: str, decision: Decision) -> str:
+def run_reason(rule: str, decision: Decision) -> str:
     """The recorded reason of a run that a rule started."""
     return f"Rule/{rule}: {decision.why}"
 
 
-def began(stored: Iterable[Stored], rule: str) -> list[int]:
+def run_start_times(stored: Iterable[StoredResource], rule: str) -> list[int]:
     """Returns the start times (UTC µs) of the runs that a rule triggered."""
     runs = [each for each in stored if each.resource.kind == "Run"]
     by = f"Rule/{rule}: "
@@ -428,7 +439,7 @@ def _rows(
         return served_rows(platform.lake(), package, version, window), "at"
     from tondo.training.spine import build_spine, spine_columns, spine_table
 
-    model, lake = own_model(platform, model_file(platform, spec.family)), platform.lake()
+    model, lake = load_project_model(platform, model_file(platform, spec.family)), platform.lake()
     plan, time, (start, end) = package.plan, model.spine.time, window
     rows = spine_table(model, lake)
     between = [Condition(time, ">=", start), Condition(time, "<", end)]

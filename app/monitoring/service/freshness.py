@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.monitoring.results.drift import SourceFreshness
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Condition, Lake
@@ -29,7 +29,7 @@ class Freshness:
 
     def data(self) -> SourceFreshness:
         """Returns the result as JSON-serializable data."""
-        newest = None if self.newest is None else written(self.newest)
+        newest = None if self.newest is None else format_time(self.newest)
         return {"source": self.source, "newest": newest, "stale": self.stale}
 
 

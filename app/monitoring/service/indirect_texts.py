@@ -12,13 +12,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import NotFound
-from tondo.features.offline.splits import EntitySplit, rows_of
+from tondo.features.offline.splits import EntitySplit, select_split
 from tondo.features.offline.training_set import load_training_set
 from tondo.serving.monitoring import DriftPolicy, DriftReport, check
-from tondo.serving.monitoring.input_counts import histogram_in
+from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
 from tondo.training.package.baseline import text_bins, text_codes
-from tondo.training.package.columns import MOST_CATEGORIES, TEXT, frequent_texts
+from tondo.training.package.columns import MAX_CATEGORIES, TEXT, frequent_texts
 
 
 def indirect_texts(package: Package) -> list[str]:
@@ -36,8 +36,8 @@ def compare_texts(
     train_rows = _training_rows(training_set, names)
     references, windows = {}, {}
     for name in names:
-        categories = frequent_texts(train_rows[name], MOST_CATEGORIES)
-        references[name] = histogram_in(text_bins(train_rows[name], categories))
+        categories = frequent_texts(train_rows[name], MAX_CATEGORIES)
+        references[name] = reference_histogram(text_bins(train_rows[name], categories))
         windows[name] = references[name].count(text_codes(rows[name], categories))
     return check(references, windows, policy)
 
@@ -50,4 +50,4 @@ def _training_rows(folder: Path, names: Sequence[str]) -> pa.Table:
         rows = pq.read_table(training_set.path, columns=sorted({*names, time, *keys}))
     except (FileNotFoundError, KeyError, NotFound) as error:
         raise NotFound("the training rows no longer exist", "Train the model again.") from error
-    return rows_of(rows, time, split)
+    return select_split(rows, time, split)

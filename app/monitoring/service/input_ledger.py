@@ -15,9 +15,9 @@ from tondo.app.installation.small_database import transaction
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.monitoring.input_counts import Counts, NamedCounts
 
-_LEAST_SPANS = 3
+_MIN_SPANS = 3
 """The minimum number of spans in a period, which limits the error from rounding its ends."""
-_SPANS = ((5 * MINUTE, _LEAST_SPANS * HOUR), (HOUR, _LEAST_SPANS * DAY), (DAY, 90 * DAY))
+_SPANS = ((5 * MINUTE, _MIN_SPANS * HOUR), (HOUR, _MIN_SPANS * DAY), (DAY, 90 * DAY))
 """The length and retention of each span size.
 
 Counts are retained until the period since then is long enough for the next larger size.
@@ -28,7 +28,7 @@ CREATE TABLE IF NOT EXISTS spans (
     digest TEXT, length INTEGER, at INTEGER, counts BLOB, PRIMARY KEY (digest, length, at));
 CREATE INDEX IF NOT EXISTS spans_by_age ON spans (length, at);
 """
-_KNOWN = """
+_COLUMNS_QUERY = """
 SELECT names, min(at) FROM columns JOIN spans USING (digest)
 WHERE digest = ? AND length = ? GROUP BY digest"""
 """The columns of a model, and the first day on which they were counted."""
@@ -39,7 +39,7 @@ AND NOT EXISTS (SELECT 1 FROM spans WHERE digest = columns.digest)"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Seen:
+class InputHistograms:
     """Histograms of a model's inputs and predictions between two times (UTC µs), by column."""
 
     start: int
@@ -78,18 +78,18 @@ class InputLedger:
                         total = counts + _read(before[0], len(counts))
                     data = zlib.compress(total.astype("<i8").tobytes(), 1)
                     db.execute("INSERT OR REPLACE INTO spans VALUES (?, ?, ?, ?)", (*span, data))
-            _forget_old(db, now)
+            _delete_expired(db, now)
 
-    def seen(self, digest: str, start: int, end: int, now: int) -> Seen | None:
+    def seen(self, digest: str, start: int, end: int, now: int) -> InputHistograms | None:
         """Returns a model's histograms for a period, widened to whole spans.
 
         Returns None if counting started after the period, or if the retained spans are too coarse.
         """
         length = next((length for length, retention in _SPANS if start >= now - retention), DAY)
-        if end - start < _LEAST_SPANS * length or not self.path.exists():
+        if end - start < _MIN_SPANS * length or not self.path.exists():
             return None
         with transaction(self.path, _SCHEMA) as db:
-            columns = db.execute(_KNOWN, (digest, DAY)).fetchone()
+            columns = db.execute(_COLUMNS_QUERY, (digest, DAY)).fetchone()
             if columns is None or end <= columns[1]:
                 return None
             spans = db.execute(
@@ -98,13 +98,13 @@ class InputLedger:
                 (digest, length, start - length, end),
             ).fetchall()
         if not spans:
-            return Seen(start, end, {})
+            return InputHistograms(start, end, {})
         names = orjson.loads(columns[0])
         total = np.sum([_read(counts, len(names)) for _, counts in spans], axis=0)
         until = min(spans[-1][0] + length, now)
-        return Seen(spans[0][0], until, dict(zip(names, total, strict=True)))
+        return InputHistograms(spans[0][0], until, dict(zip(names, total, strict=True)))
 
-    def course(self, digest: str, start: int) -> list[Seen]:
+    def course(self, digest: str, start: int) -> list[InputHistograms]:
         """Returns a model's histograms since ``start``: hourly, or finer if there are few hours."""
         if not self.path.exists():
             return []
@@ -113,11 +113,13 @@ class InputLedger:
             query = "SELECT at, counts FROM spans WHERE digest = ? AND length = ? AND at >= ?"
             for length in (HOUR, 5 * MINUTE):
                 spans = db.execute(f"{query} ORDER BY at", (digest, length, start)).fetchall()
-                if len(spans) >= _LEAST_SPANS:
+                if len(spans) >= _MIN_SPANS:
                     break
         names = orjson.loads(columns[0]) if columns else []
         return [
-            Seen(at, at + length, dict(zip(names, _read(counts, len(names)), strict=True)))
+            InputHistograms(
+                at, at + length, dict(zip(names, _read(counts, len(names)), strict=True))
+            )
             for at, counts in spans
         ]
 
@@ -131,7 +133,7 @@ def _check_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) 
         db.execute("INSERT OR REPLACE INTO columns VALUES (?, ?)", (digest, data))
 
 
-def _forget_old(db: sqlite3.Connection, now: int) -> None:
+def _delete_expired(db: sqlite3.Connection, now: int) -> None:
     """Deletes expired spans, and the column names of models that have no spans left."""
     old = "FROM spans WHERE length = ? AND at < ?"
     for length, retention in _SPANS:

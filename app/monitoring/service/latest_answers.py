@@ -9,34 +9,34 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import ANSWERED, request_ids
+from tondo.app.data.service.served_log import NOT_SHADOW, request_ids
 from tondo.app.monitoring.results.served import LoggedPrediction
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.upkeep import KeptLake, Span
+from tondo.features.offline.upkeep import ColumnSpan, MaintainedLake
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package.answer import PREDICTION
 
-_SHOWN = [
+_COLUMNS = [
     *("at", "request_id", "row", "version", "entities"),
     *(PREDICTION, "degradation", "latency_us"),
 ]
 
 
-def latest_answers(lake: KeptLake, family: str, limit: int) -> list[LoggedPrediction]:
+def latest_answers(lake: MaintainedLake, family: str, limit: int) -> list[LoggedPrediction]:
     """Returns a family's latest predictions, newest first."""
     rows = list[dict[str, Any]]()
     for table in tables_of(lake, table_name(family)):
         since = Condition("at", ">=", _start(lake.spans(table, "at"), limit))
-        log = lake.scan(table, columns=_SHOWN, where=[ANSWERED, since])
+        log = lake.scan(table, columns=_COLUMNS, where=[NOT_SHADOW, since])
         log = log.set_column(0, "at", log.column("at").cast(pa.int64()))
         log = log.append_column("request", request_ids(log))
         rows += log.sort_by([("at", "descending")]).slice(0, limit).to_pylist()
     rows.sort(key=lambda row: -row["at"])
-    return [_answer(family, row) for row in rows[:limit]]
+    return [_to_prediction(family, row) for row in rows[:limit]]
 
 
-def _start(spans: Sequence[Span], limit: int) -> int:
+def _start(spans: Sequence[ColumnSpan], limit: int) -> int:
     """Returns a start time that covers at least ``limit`` rows, or else the whole log."""
     rows, start = 0, 0
     for span in sorted(spans, key=lambda span: -span.least):
@@ -46,10 +46,10 @@ def _start(spans: Sequence[Span], limit: int) -> int:
     return start
 
 
-def _answer(family: str, row: Mapping[str, Any]) -> LoggedPrediction:
+def _to_prediction(family: str, row: Mapping[str, Any]) -> LoggedPrediction:
     return {
         "request": row["request"],
-        "at": written(row["at"]),
+        "at": format_time(row["at"]),
         "model": f"{family}:{row['version']}",
         "entities": orjson.loads(row["entities"]),
         "prediction": row[PREDICTION],

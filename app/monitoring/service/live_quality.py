@@ -19,12 +19,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import package_behind, request_ids, spine_of
+from tondo.app.data.service.served_log import load_version_package, request_ids, spine_of
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.quality import LiveQuality, VersionQuality
-from tondo.app.runs.service.model_files import model_file, own_model
-from tondo.app.times import written
+from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -32,7 +32,7 @@ from tondo.features.offline.join import local_join
 from tondo.features.offline.labels import Label, label_plan
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
 from tondo.features.online.consistency import AT
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel, Spine
 from tondo.training.dataset import label_values
@@ -42,7 +42,9 @@ from tondo.training.scores import expected_metrics, is_calibrated
 from tondo.training.spine import label_column
 
 _ROW, _LABEL = "__row", "__outcome"
-_OTHER = "its output type does not match the model file's labels, or its package is missing"
+_UNMEASURABLE_REMARK = (
+    "its output type does not match the model file's labels, or its package is missing"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,13 +60,13 @@ class Period:
 
 
 def live_quality(
-    platform: Platform, family: str, period: Period, within: int, advance: Advance
+    platform: Platform, family: str, period: Period, within: int, advance: ProgressCallback
 ) -> LiveQuality:
     """The metrics of every version of a family on predictions with a known outcome.
 
     An outcome counts if it arrived ``within`` that many µs. Raises NotFound without predictions.
     """
-    model = own_model(platform, model_file(platform, family))
+    model = load_project_model(platform, model_file(platform, family))
     plan, lake = resolve(platform.library(), model.service), platform.lake()
     advance("read the prediction log", 0, 3)
     logs = logs_of(lake, model, plan, period)
@@ -72,7 +74,7 @@ def live_quality(
     labels = [_outcomes(lake, model, plan, log, within) for log in logs]
     advance("measure", 2, 3)
     parts = zip(logs, labels, strict=True)
-    rows = [row for part in parts for row in _measured(platform, model, *part, period)]
+    rows = [row for part in parts for row in _measure_versions(platform, model, *part, period)]
     rows.sort(key=lambda row: (row["version"], row["from"]))
     return {"family": family, "metric": model.metric, "within": within, "versions": rows}
 
@@ -148,16 +150,16 @@ def known_outcomes(
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     versions = log.column("version").to_numpy()
     for version in np.unique(versions).tolist():
-        answer = _answer_of(platform, model, version)
+        answer = _output_type(platform, model, version)
         indices = np.flatnonzero(has_label & (versions == version))
         if answer is not None and len(indices):
             yield answer, indices, _rows(log.take(indices), labels.take(indices), answer)
 
 
-def _answer_of(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
+def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
     """Returns a version's output type, or None if the model's labels cannot evaluate it."""
     with platform.gallery() as gallery:
-        package = package_behind(platform.artifacts(), gallery, (model.family, version))
+        package = load_version_package(platform.artifacts(), gallery, (model.family, version))
     if package is not None:
         answer = package.manifest.answer
         return answer if answer.kind == model.answer_kind != "retrieval" else None
@@ -174,7 +176,7 @@ def _calibration_error(platform: Platform, family: str, version: int) -> float:
     return 1.0 if error is None else error
 
 
-def _measured(
+def _measure_versions(
     platform: Platform, model: CanvasModel, log: pa.Table, labels: pa.ChunkedArray, period: Period
 ) -> Iterator[VersionQuality]:
     """Yields the quality metrics for each version and time step."""
@@ -182,7 +184,7 @@ def _measured(
     parts = times // period.every if period.every else np.zeros(len(times), dtype=np.int64)
     versions = log.column("version").to_numpy()
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
-    answers = {v: _answer_of(platform, model, v) for v in np.unique(versions).tolist()}
+    answers = {v: _output_type(platform, model, v) for v in np.unique(versions).tolist()}
     for version, part in sorted(set(zip(versions.tolist(), parts.tolist(), strict=True))):
         mask, answer = (versions == version) & (parts == part), answers[version]
         labeled = pa.array(np.flatnonzero(mask & has_label))
@@ -195,14 +197,14 @@ def _measured(
                 expected = expected_metrics(scores)
         row: VersionQuality = {
             "version": version,
-            "from": written(int(part * period.every if period.every else times[mask].min())),
+            "from": format_time(int(part * period.every if period.every else times[mask].min())),
             "predictions": int(mask.sum()),
             "labelled": len(labeled),
             "metrics": metrics,
             "expected": expected,
         }
         if answer is None:
-            row["remark"] = _OTHER
+            row["remark"] = _UNMEASURABLE_REMARK
         yield row
 
 

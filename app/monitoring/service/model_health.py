@@ -6,16 +6,21 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from tondo.app.catalog.model_versions import find_version
-from tondo.app.catalog.production import held
+from tondo.app.catalog.production import gate_block_reason
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import deployed_models, projects_in
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
+from tondo.app.monitoring.policy.model_health import (
+    DeploymentFacts,
+    examine,
+    examine_deployment,
+    score,
+)
 from tondo.app.monitoring.results.quality import ModelHealth
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.slo.policy.service_levels import WINDOW, Counts, spent
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.policy.service_levels import WINDOW, Counts, budget_usage
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.offline.training_set import RECORD
 from tondo.training.gallery import ModelVersion
 
@@ -32,16 +37,16 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
         phases = defaultdict[str, dict[str, str]](dict)
         for monitor in catalog.list("Monitor"):
             phases[monitor.resource.spec["family"]][monitor.resource.name] = monitor.status.phase
-        deployed = _deployed(platform.home, resources, phases, now)
+        deployed = _deployment_facts(platform.home, resources, phases, now)
         for name in [family] if family else gallery.families():
             version = find_version(gallery, name)
             owner = _owner(resources, version)
             record = platform.home.training_sets / version.lineage.training_set / RECORD
             is_rebuildable = bool(version.lineage.training_set) and record.exists()
-            why = held(catalog, gallery, version)
+            why = gate_block_reason(catalog, gallery, version)
             findings = list(examine(version, owner, why, is_rebuildable, now))
             if use := deployed.get(name):
-                findings += examine_use(use, name, version.service, now)
+                findings += examine_deployment(use, name, version.service, now)
             data = [finding.data() for finding in findings]
             rows.append({"model": version.name, "health": score(findings), "findings": data})
     return sorted(rows, key=lambda row: (row["health"], row["model"]))
@@ -54,25 +59,25 @@ def _owner(resources: Mapping[str, Resource], version: ModelVersion) -> str:
     return version.owner or next(filter(None, owners), "")
 
 
-def _deployed(
+def _deployment_facts(
     home: Home,
     resources: Mapping[str, Resource],
     phases: Mapping[str, dict[str, str]],
     now: int,
-) -> dict[str, Deployed]:
+) -> dict[str, DeploymentFacts]:
     """Returns each deployment's safeguards and monitoring results, by family."""
-    counts = LevelLedger(home.levels).lately(WINDOW, now)
-    projects, deployed = projects_in(resources.values()), dict[str, Deployed]()
+    counts = SloLedger(home.levels).recent_counts(WINDOW, now)
+    projects, deployed = projects_in(resources.values()), dict[str, DeploymentFacts]()
     for model, (resource, spec) in deployed_models(resources.values()).items():
         project, family = projects[resource.project], resources.get(f"ModelFamily/{spec.family}")
         check = latest_check(home, family.spec["service"] if family else "")
         fallback = spec.fallback
-        deployed[spec.family] = Deployed(
+        deployed[spec.family] = DeploymentFacts(
             tier=project.tier,
             has_rollout=spec.rollout is not None,
             has_fallback=bool(fallback.model) or fallback.constant is not None,
             monitors=phases[spec.family],
             checked=(check["at"], check["mismatches"]) if check and check["values"] else None,
-            spent=spent(counts.get(model, Counts()), project.slo.availability),
+            spent=budget_usage(counts.get(model, Counts()), project.slo.availability),
         )
     return deployed

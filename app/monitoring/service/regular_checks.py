@@ -12,15 +12,15 @@ from tondo.app.catalog.served_models import served_models, services_of
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.retries import backoff
 from tondo.app.slo.policy.service_levels import WINDOW
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, MINUTE
 
-_WHO = "platform"
+_ACTOR = "platform"
 _RETRY = 2 * MINUTE
 
 
@@ -40,9 +40,9 @@ class RegularChecks:
         deployments = self.catalog.list("Deployment")
         resources = [stored.resource for stored in deployments]
         if changes := monitors_to_change(resources, self.catalog.list("Monitor")):
-            self.catalog.write(changes, _WHO)
+            self.catalog.write(changes, _ACTOR)
         now = self.platform.clock.now()
-        requests = LevelLedger(self.platform.home.levels).lately(WINDOW, now)
+        requests = SloLedger(self.platform.home.levels).recent_counts(WINDOW, now)
         active = {
             deployment.name for m, deployment in served_models(resources).items() if m in requests
         }
@@ -51,7 +51,7 @@ class RegularChecks:
         for stored in deployments:
             service = services.get(stored.resource.spec["family"], "")
             if stored.resource.name in active and service:
-                times[service] = _due(self.platform.home, service, stored.created_at)
+                times[service] = _next_check_time(self.platform.home, service, stored.created_at)
         due = min(times, key=times.__getitem__, default="")
         if not due or now < times[due]:
             return False
@@ -59,7 +59,7 @@ class RegularChecks:
         if not self.check(due):
             return False
         self.platform.home.checks.mkdir(parents=True, exist_ok=True)
-        write_whole(_path(self.platform.home, due), {"count": attempts + 1, "at": now})
+        write_json_atomically(_path(self.platform.home, due), {"count": attempts + 1, "at": now})
         return True
 
 
@@ -68,7 +68,7 @@ def failed_attempts(home: Home, service: str) -> int:
     return max(_attempts(home, service)[0] - 1, 0)
 
 
-def _due(home: Home, service: str, deployed_at: int) -> int:
+def _next_check_time(home: Home, service: str, deployed_at: int) -> int:
     """Returns when to check a service (UTC µs). Failures back off so that others get a turn."""
     attempts, at = _attempts(home, service)
     if attempts:

@@ -12,11 +12,11 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import Histogram
-from tondo.serving.monitoring.input_counts import histogram_in
+from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package.baseline import binned_values, bins_of, text_bins, with_codes
 from tondo.training.package.columns import input_values
 
-MOST_SEGMENTS = 50
+MAX_SEGMENTS = 50
 """If a column has more values, those with the most training rows are used."""
 Histograms = Mapping[str, Histogram]
 Edges = tuple[float, ...]
@@ -57,7 +57,7 @@ def segment_histograms(
     Numeric columns use each segment's deciles as edges; string columns use the given edges. The
     ``coded`` columns have integer codes, so that any other number is new.
     """
-    parts = dict(_parts(reference, segment, MOST_SEGMENTS))
+    parts = dict(_split_by_segment(reference, segment, MAX_SEGMENTS))
     baselines = {
         name: {c: _reference(rows, c, texts, c in coded) for c, texts in columns.items()}
         for name, rows in parts.items()
@@ -67,7 +67,7 @@ def segment_histograms(
             c: baselines[name][c].count(binned_values(rows, c, texts[0] if texts else None, True))
             for c, texts in columns.items()
         }
-        for name, rows in _parts(window, segment, None)
+        for name, rows in _split_by_segment(window, segment, None)
         if name in baselines
     }
     return baselines, windows
@@ -77,11 +77,13 @@ def _reference(rows: pa.Table, column: str, texts: Texts | None, has_codes: bool
     if texts is None:
         values = input_values(rows, column)
         bins = bins_of(values)
-        return histogram_in(with_codes(bins, values, is_float=True) if has_codes else bins)
-    return histogram_in(text_bins(rows.column(column), *texts))
+        return reference_histogram(with_codes(bins, values, is_float=True) if has_codes else bins)
+    return reference_histogram(text_bins(rows.column(column), *texts))
 
 
-def _parts(rows: pa.Table, segment: str, limit: int | None) -> Iterator[tuple[str, pa.Table]]:
+def _split_by_segment(
+    rows: pa.Table, segment: str, limit: int | None
+) -> Iterator[tuple[str, pa.Table]]:
     """The rows of each value, the most frequent value first; null is not a segment."""
     counts = pc.value_counts(rows.column(segment).drop_null().combine_chunks()).to_pylist()
     counts.sort(key=lambda pair: (-pair["counts"], str(pair["values"])))

@@ -9,37 +9,39 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.app.catalog.deployment_status import Verdict
+from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.data.service import served_log
 from tondo.app.data.service.online import land
 from tondo.app.data.service.served_log import FamilyFilter, logged_row
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.results.served import (
     ConsistencyCheck,
     PredictionRecord,
     RecomputedFeature,
     RecordedConsistencyCheck,
 )
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
 from tondo.features.offline.events import events_of
 from tondo.features.offline.join import columns_read, read_snapshots
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake
-from tondo.features.offline.upkeep import KeptLake
+from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.online import consistency
-from tondo.features.online.consistency import Logged
-from tondo.features.online.rejoined import rejoined
+from tondo.features.online.consistency import LoggedRows
+from tondo.features.online.rejoined import rejoin_events
 from tondo.features.system.clock import Clock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.records import fixed_columns
 
 
-def check(platform: Platform, library: Library, service: str, advance: Advance) -> ConsistencyCheck:
+def check(
+    platform: Platform, library: Library, service: str, advance: ProgressCallback
+) -> ConsistencyCheck:
     """Recomputes the logged features of a service offline and compares them.
 
     Uses the view definitions that the serving model was trained on. Raises NotFound if the
@@ -50,28 +52,30 @@ def check(platform: Platform, library: Library, service: str, advance: Advance) 
     advance("flushing the logs", 0, 3)
     land(platform, library)
     advance("reading the prediction log", 1, 3)
-    parts = list(_parts(platform, lake, plan))
+    parts = list(_rows_by_plan(platform, lake, plan))
     if not parts:
-        keep_check(platform.home, platform.clock, service, 0, 0)
+        save_check(platform.home, platform.clock, service, 0, 0)
         raise NotFound(
             f"no predictions have been logged for service {service!r}",
             "Send a request to a model that reads this service.",
         )
     advance("recomputing", 2, 3)
-    report = consistency.together([_compared(platform.clock, lake, *part) for part in parts])
-    keep_check(platform.home, platform.clock, service, report.values, report.mismatches)
+    report = consistency.merge_reports(
+        [_compare_with_offline(platform.clock, lake, *part) for part in parts]
+    )
+    save_check(platform.home, platform.clock, service, report.values, report.mismatches)
     advance("done", 3, 3)
-    return _checked(service, report, served_log.log_rows(lake, plan))
+    return _to_result(service, report, served_log.count_log_rows(lake, plan))
 
 
-def _parts(
-    platform: Platform, lake: KeptLake, plan: ServicePlan
-) -> Iterator[tuple[ServicePlan, Logged]]:
+def _rows_by_plan(
+    platform: Platform, lake: MaintainedLake, plan: ServicePlan
+) -> Iterator[tuple[ServicePlan, LoggedRows]]:
     """Logged rows by their model's plan; a version without a package gets the current plan."""
     plans = {plan.fingerprint: (plan, set[served_log.Version]())}
     with platform.gallery() as gallery:
         for version in served_log.served_versions(lake, plan.name):
-            model_plans = served_log.plans_behind(platform.artifacts(), gallery, version)
+            model_plans = served_log.load_version_plans(platform.artifacts(), gallery, version)
             for model_plan in model_plans or [plan]:
                 plans.setdefault(model_plan.fingerprint, (model_plan, set()))[1].add(version)
     for model_plan, versions in plans.values():
@@ -80,19 +84,19 @@ def _parts(
             yield model_plan, logged
 
 
-def _compared(
-    clock: Clock, lake: KeptLake, plan: ServicePlan, logged: Logged
+def _compare_with_offline(
+    clock: Clock, lake: MaintainedLake, plan: ServicePlan, logged: LoggedRows
 ) -> consistency.ConsistencyReport:
     snapshots = read_snapshots(plan, lake)
     sources = {
         name: partial(events_of(source, lake).pieces, snapshots[source.table])
         for name, (source, _) in columns_read(plan).items()
     }
-    logged = consistency.comparable(plan, lake, logged, clock.now())
-    return consistency.check_in_pieces(plan, sources, logged, partial(rejoined, lake))
+    logged = consistency.comparable_rows(plan, lake, logged, clock.now())
+    return consistency.check_in_chunks(plan, sources, logged, partial(rejoin_events, lake))
 
 
-def _checked(
+def _to_result(
     service: str, report: consistency.ConsistencyReport, log_rows: int
 ) -> ConsistencyCheck:
     def gap(percentile: int) -> float | None:
@@ -122,7 +126,7 @@ def _checked(
     }
 
 
-def keep_check(home: Home, clock: Clock, service: str, values: int, mismatches: int) -> None:
+def save_check(home: Home, clock: Clock, service: str, values: int, mismatches: int) -> None:
     """Stores the time and result of a check of a service's served values."""
     path = home.checks / f"{service}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -131,7 +135,7 @@ def keep_check(home: Home, clock: Clock, service: str, values: int, mismatches: 
         "values": values,
         "mismatches": mismatches,
     }
-    write_whole(path, record)
+    write_json_atomically(path, record)
 
 
 def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
@@ -143,15 +147,17 @@ def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
     return last
 
 
-def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> Verdict:
+def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> ValidationVerdict:
     """Allows a new version only after a recent check of its service without mismatches.
 
     A refusal is temporary, so the gate is retried every minute.
     """
     hint, last = f"Run: tondo features check {service}", latest_check(home, service)
     if last is None:
-        return Verdict(f"the served features of {service} have not been checked", hint, again=True)
-    time, why = written(last["at"]), ""
+        return ValidationVerdict(
+            f"the served features of {service} have not been checked", hint, again=True
+        )
+    time, why = format_time(last["at"]), ""
     if not last["values"]:
         why = f"the last check of {service} ({time}) found no served values to compare"
     elif last["mismatches"]:
@@ -160,7 +166,7 @@ def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> Ver
     elif clock.now() - last["at"] > within:
         why = f"the served features of {service} were last checked at {time}"
         why += f", more than {duration(within)} ago"
-    return Verdict(why, hint, again=True) if why else Verdict()
+    return ValidationVerdict(why, hint, again=True) if why else ValidationVerdict()
 
 
 def record_of(
@@ -180,13 +186,13 @@ def record_of(
     entry = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
     names = [name for name in row.column_names if name not in fixed_columns()]
     states = zip(names, entry["states"], entry["substitutes"], strict=True)
-    offline = _recomputed(platform, lake, row) if has_recomputed else {}
+    offline = _recompute(platform, lake, row) if has_recomputed else {}
     return {
         "request": request,
         "model": f"{entry['family']}:{entry['version']}",
         "service": entry["service"],
         "arm": entry["arm"],
-        "at": written(row["at"].cast(pa.int64())[0].as_py()),
+        "at": format_time(row["at"].cast(pa.int64())[0].as_py()),
         "latencyMs": entry["latency_us"] / 1_000,
         "degradation": entry["degradation"],
         "entities": orjson.loads(entry["entities"]),
@@ -204,11 +210,11 @@ def record_of(
     }
 
 
-def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, RecomputedFeature]:
+def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, RecomputedFeature]:
     """The value of each feature from exactly the events that the request could see."""
     version = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
-        plans = served_log.plans_behind(platform.artifacts(), gallery, version)
+        plans = served_log.load_version_plans(platform.artifacts(), gallery, version)
     plan = next((each for each in plans if each.name == row["service"][0].as_py()), None)
     if plan is None:
         raise NotFound(
@@ -216,11 +222,11 @@ def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Reco
             "Features can be recomputed only for versions whose package still exists.",
         )
     land(platform, platform.library())
-    logged = consistency.comparable(
+    logged = consistency.comparable_rows(
         plan, lake, served_log.as_logged(row, plan), platform.clock.now()
     )
     events = {view.role: _events(lake, view, logged) for view in plan.views}
-    offline = consistency.recomputed(plan, events, logged, partial(rejoined, lake))
+    offline = consistency.recompute_outputs(plan, events, logged, partial(rejoin_events, lake))
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
         comparison = consistency.compare(output.column, logged, offline.column(output.column))
@@ -230,7 +236,7 @@ def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Reco
     return features
 
 
-def _events(lake: Lake, view: ViewPlan, logged: Logged) -> pa.Table:
+def _events(lake: Lake, view: ViewPlan, logged: LoggedRows) -> pa.Table:
     """Returns a view's events for the entity in the logged row."""
     source, keys = view.view.source, logged.spine.select(view.key_columns).to_pylist()[0]
     where = [

@@ -7,21 +7,21 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import ANSWERED, spine_of, spread
+from tondo.app.data.service.served_log import NOT_SHADOW, sample_windows, spine_of
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
+from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedger
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.upkeep import KeptLake
+from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.online.consistency import AT
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package import Package
 
 
 def served_rows(
-    lake: KeptLake, package: Package, version: int, window: tuple[int, int]
+    lake: MaintainedLake, package: Package, version: int, window: tuple[int, int]
 ) -> pa.Table:
     """The served features of a window (UTC µs), with the entity keys and request fields.
 
@@ -30,7 +30,7 @@ def served_rows(
     plan, family = package.plan, package.manifest.family
     columns = ["at", "entities", "request", *(output.column for output in plan.outputs)]
     where = [Condition("service", "==", plan.name), Condition("version", "==", version)]
-    tables = answers_in(lake, family, columns, window, where)
+    tables = read_predictions(lake, family, columns, window, where)
     if not tables:
         raise NotFound(
             f"{family}:{version} has no logged predictions",
@@ -44,8 +44,8 @@ def served_rows(
     return rows
 
 
-def answers_in(
-    lake: KeptLake,
+def read_predictions(
+    lake: MaintainedLake,
     family: str,
     columns: Sequence[str],
     window: tuple[int, int],
@@ -59,11 +59,11 @@ def answers_in(
         lake.scan(
             name,
             columns=columns,
-            where=[ANSWERED, *where, Condition("at", ">=", start), Condition("at", "<", end)],
+            where=[NOT_SHADOW, *where, Condition("at", ">=", start), Condition("at", "<", end)],
         )
         for name in tables_of(lake, table_name(family))
         if set(columns) <= set(lake.describe(name).schema.names)
-        for start, end in spread(lake.spans(name, "at"), window)
+        for start, end in sample_windows(lake.spans(name, "at"), window)
     ]
 
 
@@ -84,9 +84,9 @@ def keep_inputs(platform: Platform) -> None:
         raise Unavailable(f"{silent} replicas did not report their inputs", "Try again.")
 
 
-def inputs_seen(
+def input_histograms(
     platform: Platform, digest: str, window: tuple[int, int]
-) -> tuple[Seen | None, str]:
+) -> tuple[InputHistograms | None, str]:
     """Returns a model's histograms for a window (UTC µs), and why recent data may be missing.
 
     The histograms are None if the stored counts do not cover the window.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from tondo.app.catalog.deployment_status import progress_of
-from tondo.app.catalog.production import in_production
-from tondo.app.catalog.resources import Resource, Stored, is_default_monitor
+from tondo.app.catalog.production import production_version
+from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
@@ -32,7 +32,7 @@ def watched_version(
         version = defaults[monitor.name]
     else:
         try:
-            version = in_production(catalog, gallery, family)
+            version = production_version(catalog, gallery, family)
         except NotFound:
             if not served:
                 raise
@@ -45,7 +45,7 @@ def watched_version(
     return version, remarks
 
 
-def _served_version(gallery: Gallery, deployment: Stored) -> ModelVersion:
+def _served_version(gallery: Gallery, deployment: StoredResource) -> ModelVersion:
     spec = DeploymentSpec.model_validate(deployment.resource.spec)
     serving = progress_of(deployment.status).serving
     return gallery.get(spec.family, serving.version if serving else spec.reference)

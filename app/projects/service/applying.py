@@ -10,9 +10,9 @@ from typing import Any
 
 from tondo.app.catalog.definitions import library_of, with_current_parts
 from tondo.app.catalog.differences import changed_fields
-from tondo.app.catalog.history import earlier
+from tondo.app.catalog.history import earlier_generation
 from tondo.app.catalog.names import with_own_names
-from tondo.app.catalog.resources import Resource, of_definition
+from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceChange,
@@ -20,7 +20,7 @@ from tondo.app.catalog.results import (
 )
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.client import Control, control
-from tondo.app.control.others_changes import plan_in
+from tondo.app.control.others_changes import plan_against_catalog
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.errors import Conflict
@@ -79,7 +79,7 @@ class PlannedChange:
         try:
             result: ChangeSet = self.commands.ask("apply", {**self.arguments, **metadata})
         except Conflict:
-            if (renamed := self._renamed()) is None:
+            if (renamed := self._replan_on_name_clash()) is None:
                 raise
             return renamed.apply(position, reason)
         for resource in self.resources:
@@ -89,11 +89,11 @@ class PlannedChange:
         # The control plane's response names resources that may be hidden from this caller, and
         # lacks what the plan found in the lake.
         changes = _with_consequences(result["changes"], self.planned["changes"])
-        extra_warnings = () if _is_limited(self.platform) else result["warnings"]
+        extra_warnings = () if _has_hidden_projects(self.platform) else result["warnings"]
         warnings = dict.fromkeys([*self.planned["warnings"], *extra_warnings])
         return {**result, "changes": changes, "warnings": list(warnings)}
 
-    def _renamed(self) -> PlannedChange | None:
+    def _replan_on_name_clash(self) -> PlannedChange | None:
         """Plans again if another project has since taken any of the names; otherwise returns None.
 
         This lets two teams apply the same template at the same time.
@@ -103,12 +103,12 @@ class PlannedChange:
         if {each.address for each in resources} == {each.address for each in self.resources}:
             return None
         arguments = {**self.arguments, **apply_arguments(resources, self.arguments["whole"])}
-        planned = _change(self.platform, self.commands, resources, arguments)
+        planned = _plan_change(self.platform, self.commands, resources, arguments)
         return replace(planned, why=self.why)
 
 
 @contextmanager
-def changing(
+def open_change(
     platform: Platform,
     resources: Sequence[Resource],
     whole: Sequence[str],
@@ -116,33 +116,35 @@ def changing(
 ) -> Iterator[PlannedChange]:
     """Yields a plan for validated resources, keeping the control plane open to apply it."""
     with control(platform, who) as commands:
-        yield _change(platform, commands, resources, apply_arguments(resources, whole))
+        yield _plan_change(platform, commands, resources, apply_arguments(resources, whole))
 
 
 @contextmanager
-def undoing(
+def open_undo(
     platform: Platform, kind: str, name: str, generation: int | None, who: str
 ) -> Iterator[tuple[int, PlannedChange]]:
     """Yields an earlier generation's number and a plan that restores its spec."""
     with control(platform, who) as commands:
         with platform.catalog() as catalog:
-            number, resource = earlier(catalog, kind, name, generation)
+            number, resource = earlier_generation(catalog, kind, name, generation)
             resources = with_current_parts(resource, [stored.resource for stored in catalog.list()])
         check(platform, resources)
         arguments = {**apply_arguments(resources, []), "is_undo": True}
-        planned = _change(platform, commands, resources, arguments)
+        planned = _plan_change(platform, commands, resources, arguments)
         yield number, replace(planned, why=f"undone to generation {number}")
 
 
-def _change(
+def _plan_change(
     platform: Platform,
     commands: Control,
     resources: Sequence[Resource],
     arguments: Mapping[str, Any],
 ) -> PlannedChange:
     whole, is_undo = arguments["whole"], arguments.get("is_undo", False)
-    if _is_limited(platform):  # the control plane does not know what is hidden from the caller
-        planned, _ = _planned(platform, resources, whole, is_undo=is_undo)
+    if _has_hidden_projects(
+        platform
+    ):  # the control plane does not know what is hidden from the caller
+        planned, _ = _plan_locally(platform, resources, whole, is_undo=is_undo)
     else:
         planned = _with_references(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
@@ -150,7 +152,7 @@ def _change(
     return PlannedChange(platform, commands, arguments, resources, planned)
 
 
-def _is_limited(platform: Platform) -> bool:
+def _has_hidden_projects(platform: Platform) -> bool:
     """Whether some projects are hidden from the caller."""
     return not Visibility(platform.identity, ()).is_complete
 
@@ -184,26 +186,26 @@ def _open_view_warnings(platform: Platform, resources: Sequence[Resource]) -> It
             library = Library()
             library.add(view)
             typed = platform.with_table_schemas(library).view(view.name)
-            yield from UnitCheck((), [of_definition(typed)]).warnings()
+            yield from UnitCheck((), [resource_from_definition(typed)]).warnings()
 
 
 def plan_resources(
     platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
 ) -> ChangeSet:
     """Plans an apply. ``whole`` lists the projects whose unlisted resources are deleted."""
-    return _planned(platform, resources, whole)[0]
+    return _plan_locally(platform, resources, whole)[0]
 
 
 def diff_resources(
     platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
 ) -> ProjectDiff:
     """Compares ``resources`` with the catalog, field by field."""
-    planned, before = _planned(platform, resources, whole)
+    planned, before = _plan_locally(platform, resources, whole)
     changes = changed_fields(planned["changes"], before, resources)
     return {"changes": changes, "warnings": planned["warnings"], "position": planned["position"]}
 
 
-def _planned(
+def _plan_locally(
     platform: Platform,
     resources: Sequence[Resource],
     whole: Sequence[str],
@@ -214,7 +216,9 @@ def _planned(
     with platform.catalog() as catalog, platform.gallery() as gallery:
         position = catalog.position()
         sizes, caller = platform.table_sizes(), platform.identity
-        planned = plan_in(catalog, gallery, resources, whole, sizes, is_undo=is_undo, caller=caller)
+        planned = plan_against_catalog(
+            catalog, gallery, resources, whole, sizes, is_undo=is_undo, caller=caller
+        )
         current = [stored.resource for stored in catalog.list()]
     data: ChangeSet = {**planned.data(), "position": position}
     if not is_undo:
@@ -222,7 +226,7 @@ def _planned(
     return _with_references(platform, resources, data), current
 
 
-def own_library(platform: Platform, path: Path) -> Library:
+def preview_library(platform: Platform, path: Path) -> Library:
     """Loads a project's definitions with the names and schemas they would have once applied."""
     resources = load_path(path, platform.known_views()).resources
     with platform.catalog() as catalog:

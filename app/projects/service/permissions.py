@@ -15,14 +15,16 @@ from tondo.app.catalog.resources import Resource, read_document
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import Settings
-from tondo.app.operations.permissions import refuse_without
-from tondo.app.operations.project_lookup import home_of
-from tondo.app.operations.reach import Reach, role_for
+from tondo.app.operations.permissions import require_role
+from tondo.app.operations.project_lookup import resource_project
+from tondo.app.operations.reach import ChangePermissions, role_for
 from tondo.app.projects.service.applying import PlannedChange
 from tondo.serving.errors import Forbidden
 
 
-def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]) -> list[Resource]:
+def resolve_resources(
+    platform: Platform, who: Identity, documents: Sequence[Any]
+) -> list[Resource]:
     """Parses resources, resolves their names, and checks that the caller may read their inputs.
 
     A caller in this process passes ``Resource`` objects, which keep the file that they came from.
@@ -35,20 +37,22 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
     with platform.catalog() as catalog:
         current = _current(catalog)
     for project in {each.project for each in resources}:
-        refuse_without(who, Role.VIEWER, project)
-    former, resolved = _former(platform, who), []
+        require_role(who, Role.VIEWER, project)
+    former, resolved = _former_resources(platform, who), []
     for resource in with_own_names(resources, current.values(), who, former):
         existing = current.get(resource.address)
         resolved.append(
             replace(resource, origin=resource.origin or (existing.origin if existing else ""))
         )
         if existing is not None:
-            refuse_without(who, Role.VIEWER, home_of(existing, {}))
+            require_role(who, Role.VIEWER, resource_project(existing, {}))
     if who.may(Role.OPERATOR, EVERYWHERE):
         return resolved
-    _refuse_addresses(platform.settings, who, resolved)
+    _check_external_locations(platform.settings, who, resolved)
     applied = [*former, *current.values()]
-    reach = Reach([*current.values(), *resolved], tables=platform.tables(), applied=applied)
+    reach = ChangePermissions(
+        [*current.values(), *resolved], tables=platform.tables(), applied=applied
+    )
     for resource in resolved:
         for role, project in reach.needs(resource):
             is_read = project != EVERYWHERE or role is Role.VIEWER
@@ -62,10 +66,10 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
 
 def _from_document(document: Any, number: int) -> Resource:
     resource = read_document(document, f"resources[{number}]")
-    return replace(resource, project=home_of(resource, {}), origin="")
+    return replace(resource, project=resource_project(resource, {}), origin="")
 
 
-def _former(platform: Platform, who: Identity) -> list[Resource]:
+def _former_resources(platform: Platform, who: Identity) -> list[Resource]:
     """Deleted and replaced resources, whose names only developers of their projects may reuse."""
     if who.may(Role.OWNER, EVERYWHERE):
         return []
@@ -74,7 +78,9 @@ def _former(platform: Platform, who: Identity) -> list[Resource]:
         return [resource for kind in kinds for resource in catalog.replaced(kind)]
 
 
-def _refuse_addresses(settings: Settings, who: Identity, resources: Sequence[Resource]) -> None:
+def _check_external_locations(
+    settings: Settings, who: Identity, resources: Sequence[Resource]
+) -> None:
     """Raises Forbidden for operator-only external locations, before they are opened."""
     allowed = [prefix.strip() for prefix in settings.lake.outside.split(",") if prefix.strip()]
     for address in set[str]().union(*map(addresses_read, resources)):
@@ -98,18 +104,20 @@ def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -
     resources = {resource.address: resource for resource in change.resources}
     with platform.gallery() as gallery:
         families = gallery.families()
-    former = _former(platform, who)
+    former = _former_resources(platform, who)
     applied = [*former, *current.values()]
-    reach = Reach([*current.values(), *change.resources], families, platform.tables(), applied)
+    reach = ChangePermissions(
+        [*current.values(), *change.resources], families, platform.tables(), applied
+    )
     last_owner = {item.address: item.project for item in former}
     for item in change.planned["changes"]:
         address = f"{item['kind']}/{item['name']}"
         if item["action"] == "unchanged":
             continue
         if address in current:
-            refuse_without(who, role_for(item["kind"]), home_of(current[address], {}))
+            require_role(who, role_for(item["kind"]), resource_project(current[address], {}))
         elif item["kind"] == "ModelFamily" and item["name"] in families:
             # It adopts the versions that are registered under this name.
-            refuse_without(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
+            require_role(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
         for role, project in reach.needs(resources[address]) if address in resources else ():
-            refuse_without(who, role, project)
+            require_role(who, role, project)

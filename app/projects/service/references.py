@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from tondo.app.catalog.dependents import NAMED, named_in, naming_field
+from tondo.app.catalog.dependents import REFERENCE_FIELDS, reference_field, referenced_resource
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.version_facts import metrics_in
@@ -29,36 +29,41 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
     unknown = [
         (resource, *reference)
         for resource in resources
-        if (reference := named_in(resource)) and not _exists(projects, resource, *reference)
+        if (reference := referenced_resource(resource))
+        and not _exists(projects, resource, *reference)
     ]
-    lines = [_unknown(projects, *reference) for reference in unknown[:_MOST]] + metrics
-    if len(unknown) > _MOST:
-        lines.append(f"{len(unknown) - _MOST:,} more resources have unresolved references")
+    lines = [
+        _reference_warning(projects, *reference) for reference in unknown[:_MAX_WARNINGS]
+    ] + metrics
+    if len(unknown) > _MAX_WARNINGS:
+        lines.append(f"{len(unknown) - _MAX_WARNINGS:,} more resources have unresolved references")
     return lines
 
 
-_MOST = 5
+_MAX_WARNINGS = 5
 """The maximum number of detailed warnings. Locations and hints are slow in large projects."""
-_NAMEABLE = ("FeatureView", *{kind for kind, _ in NAMED.values()})
+_NAMEABLE = ("FeatureView", *{kind for kind, _ in REFERENCE_FIELDS.values()})
 
 
 def _exists(projects: Mapping[str, str], resource: Resource, kind: str, name: str) -> bool:
     address = f"{kind}/{name}"
     if is_pattern(name):
-        return any(fnmatchcase(each, address) for each in _near(projects, resource))
+        return any(fnmatchcase(each, address) for each in _addresses_in_scope(projects, resource))
     return address in projects
 
 
-def _near(projects: Mapping[str, str], resource: Resource) -> Iterator[str]:
+def _addresses_in_scope(projects: Mapping[str, str], resource: Resource) -> Iterator[str]:
     """Yields the addresses a resource's pattern can match, limited to its project if any."""
     return (each for each, project in projects.items() if resource.project in ("", project))
 
 
-def _unknown(projects: Mapping[str, str], resource: Resource, kind: str, name: str) -> str:
+def _reference_warning(
+    projects: Mapping[str, str], resource: Resource, kind: str, name: str
+) -> str:
     is_scoped = is_pattern(name) and resource.project
-    addresses = _near(projects, resource) if is_scoped else projects
+    addresses = _addresses_in_scope(projects, resource) if is_scoped else projects
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
-    prefix = location_prefix(resource, "spec", naming_field(resource)[1])
+    prefix = location_prefix(resource, "spec", reference_field(resource)[1])
     scope = f" in {resource.project}" if is_scoped else ""
     message = f"{resource.address} names {kind}/{name}, which does not exist{scope}"
     return f"{prefix}{message}. {did_you_mean(name, names, 'names')}"

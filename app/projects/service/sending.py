@@ -22,12 +22,12 @@ _MAX_BYTES = 100_000_000
 
 
 @contextmanager
-def packed(project: Path) -> Iterator[Path]:
+def pack_project(project: Path) -> Iterator[Path]:
     """Yields a temporary archive of a project, excluding hidden and Git-ignored files.
 
     Raises BadInput if the project is too large.
     """
-    sizes = {name: (project / name).stat().st_size for name in _names(project)}
+    sizes = {name: (project / name).stat().st_size for name in _list_files(project)}
     if (total := sum(sizes.values())) > _MAX_BYTES:
         largest = max(sizes, key=sizes.__getitem__)
         raise BadInput(
@@ -75,7 +75,7 @@ def _extract(file: Path, folder: Path) -> None:
         ) from None
 
 
-def _names(project: Path) -> list[str]:
+def _list_files(project: Path) -> list[str]:
     """The files to send, relative to the project's folder."""
     command = ["git", "-C", str(project), "ls-files", "-z", "-co", "--exclude-standard"]
     try:

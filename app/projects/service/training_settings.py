@@ -8,14 +8,14 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.app.times import read_length
+from tondo.app.times import read_duration_or_zero
 from tondo.features.durations import SECOND, Duration, duration
-from tondo.features.values.checks import how_to_write, is_round_in_another_unit
-from tondo.features.values.yaml_text import as_written, read_yaml_text, typed
+from tondo.features.values.checks import duration_hint, is_round_in_another_unit
+from tondo.features.values.yaml_text import as_written, parse_unquoted, read_yaml_text
 
-_NAMES = ("baselines", "without")
+_STRING_SETTINGS = ("baselines", "without")
 """The settings whose values are names, whatever they look like."""
-_COUNTS = ("rounds", "early_stopping", "report_every", "seed")
+_INTEGER_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 
 
 def read_settings(texts: Mapping[str, str]) -> dict[str, Any]:
@@ -28,12 +28,12 @@ def _read_setting(name: str, text: str) -> Any:
         value = read_yaml_text(text)
     except yaml.YAMLError as error:
         raise BadInput(f"cannot read a setting: {error}", "Put its value in quotes.") from None
-    if name in _NAMES:
+    if name in _STRING_SETTINGS:
         return as_written(value)
     if not text.strip():
         raise BadInput(f"the setting {name} has no value", f"Use {name}=VALUE, or omit it.")
-    value = typed(value)
-    if name in _COUNTS and isinstance(value, float) and not value.is_integer():
+    value = parse_unquoted(value)
+    if name in _INTEGER_SETTINGS and isinstance(value, float) and not value.is_integer():
         raise BadInput(
             f"{name}={text} is not a whole number", f"Use an integer, such as {name}=100."
         )
@@ -42,10 +42,10 @@ def _read_setting(name: str, text: str) -> Any:
 
 def _read_half_life(value: Any) -> Any:
     if isinstance(value, str):
-        return Duration(read_length(value))
+        return Duration(read_duration_or_zero(value))
     if type(value) is int and (0 < value < SECOND or is_round_in_another_unit(value)):
         raise BadInput(
             f"half_life={value} has no unit, and as microseconds it is only {duration(value)}",
-            how_to_write(value, as_text=True),
+            duration_hint(value, as_text=True),
         )
     return value

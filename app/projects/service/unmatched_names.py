@@ -12,7 +12,7 @@ from functools import cached_property
 from tondo.app.catalog.conditions import evaluate
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.selecting import homes_of
+from tondo.app.catalog.selecting import family_scopes
 from tondo.app.catalog.served_models import deployed_models, plan_of, services_of
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.catalog.version_facts import example_facts, metrics_in, threshold_warnings
@@ -27,7 +27,7 @@ from tondo.training.gallery import read_reference
 from tondo.training.kinds import KINDS
 
 Field = tuple[str | int, ...]
-_CHECKED = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")
+_CHECKED_KINDS = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")
 _FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "onnx", "python")
 _METRICS = sorted({metric for kind in KINDS.values() for metric in kind.metrics})
 
@@ -38,7 +38,7 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
     These are not errors, since the target may be added later. Raises DefinitionError for impossible
     conditions.
     """
-    candidates = [each for each in resources if each.kind in _CHECKED and _has_names(each)]
+    candidates = [each for each in resources if each.kind in _CHECKED_KINDS and _has_names(each)]
     if not candidates:
         return []
     with platform.catalog() as catalog, platform.gallery() as gallery:
@@ -46,7 +46,7 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
     visibility = Visibility(platform.identity, current)
     after = {each.address: each for each in (*filter(visibility.includes, current), *resources)}
     tables = platform.tables() if visibility.is_complete else None
-    checker = _Names(
+    checker = _NameChecker(
         [*after.values()], trained if visibility.is_complete else (), bool(trained), tables
     )
     lines: list[str] = []
@@ -85,7 +85,7 @@ def _has_retention(project: Resource) -> bool:
 
 
 @dataclass(frozen=True)
-class _Names:
+class _NameChecker:
     """Checks names against the visible resources. ``tables`` is None if some may be hidden."""
 
     resources: Sequence[Resource]
@@ -95,7 +95,7 @@ class _Names:
 
     @cached_property
     def families(self) -> set[str]:
-        return {*self.trained, *self._of_kind("ModelFamily")}
+        return {*self.trained, *self._names_of_kind("ModelFamily")}
 
     @cached_property
     def fields(self) -> dict[str, dict[str, str]]:
@@ -111,20 +111,20 @@ class _Names:
     def problems(self, resource: Resource) -> Iterator[tuple[Field, str]]:
         """The fields of a resource that match nothing, each with what is wrong."""
         checks = {
-            "Deployment": self._of_deployment,
-            "Experiment": self._of_experiment,
-            "Project": self._of_project,
-            "Quota": self._of_quota,
-            "Rule": self._of_rule,
-            "Schedule": self._of_schedule,
+            "Deployment": self._check_deployment,
+            "Experiment": self._check_experiment,
+            "Project": self._check_project,
+            "Quota": self._check_quota,
+            "Rule": self._check_rule,
+            "Schedule": self._check_schedule,
         }
         if resource.kind in checks:
             yield from checks[resource.kind](resource)
 
-    def _of_kind(self, kind: str) -> list[str]:
+    def _names_of_kind(self, kind: str) -> list[str]:
         return [each.name for each in self.resources if each.kind == kind]
 
-    def _of_deployment(self, deployment: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_deployment(self, deployment: Resource) -> Iterator[tuple[Field, str]]:
         """Warns if a probability model has this deployment's fallback, which is outside 0 to 1."""
         family, constant = deployment.spec["family"], deployment.spec["fallback"]["constant"]
         specs = (each.spec for each in self.resources if each.address == f"ModelFamily/{family}")
@@ -134,7 +134,7 @@ class _Names:
                 f"{family} predicts probabilities, but its fallback is {constant:g}.",
             )
 
-    def _of_project(self, project: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_project(self, project: Resource) -> Iterator[tuple[Field, str]]:
         members = (each for each in self.resources if each.project == project.name)
         names = {short_name(each.name) for each in members}
         for pattern in project.spec.get("shared", ()):
@@ -145,28 +145,28 @@ class _Names:
             hint = "Use keep_predictions for prediction logs, and keep= in sources."
             yield ("retention",), f"retention has no effect. {hint}"
 
-    def _of_quota(self, quota: Resource) -> Iterator[tuple[Field, str]]:
-        pattern, projects = quota.spec["given"], self._of_kind("Project")
+    def _check_quota(self, quota: Resource) -> Iterator[tuple[Field, str]]:
+        pattern, projects = quota.spec["given"], self._names_of_kind("Project")
         if pattern != "*" and not any(fnmatchcase(name, pattern) for name in projects):
             hint = did_you_mean(pattern, projects, "projects")
             yield ("given",), f"{pattern!r} matches no project yet. {hint}"
 
-    def _of_schedule(self, schedule: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_schedule(self, schedule: Resource) -> Iterator[tuple[Field, str]]:
         for family, _ in map(read_reference, schedule.spec["upstream"]):
             if family not in self.families:
                 hint = did_you_mean(family, self.families, "models")
                 yield ("upstream",), f"it waits for {family!r}, which does not exist. {hint}"
 
-    def _of_rule(self, rule: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_rule(self, rule: Resource) -> Iterator[tuple[Field, str]]:
         labels = set(rule.spec["labels"].items())
-        homes = homes_of(self.resources).values()
+        homes = family_scopes(self.resources).values()
         if labels and not any(labels <= home.labels for home in homes):
             all_labels = {f"{key}={value}" for home in homes for key, value in home.labels}
             selector = ", ".join(sorted(f"{key}={value}" for key, value in labels))
             hint = did_you_mean(selector, all_labels, "labels")
             yield ("labels",), f"no model has the labels {selector}, so it never acts. {hint}"
         if condition := rule.spec["only_if"]:
-            yield from ((("only_if",), problem) for problem in self._in_condition(condition))
+            yield from ((("only_if",), problem) for problem in self._check_condition(condition))
             yield from ((("only_if",), problem) for problem in self._foreign_metrics(rule))
 
     def _foreign_metrics(self, rule: Resource) -> Iterator[str]:
@@ -178,7 +178,7 @@ class _Names:
             if name not in measured:
                 yield f"{pattern} is measured by {', '.join(measured)}, not by {name}."
 
-    def _in_condition(self, condition: str) -> Iterator[str]:
+    def _check_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}
         values["owner"] = {each.owner for each in self.resources}
         choices = values | {f"champion.{name}": options for name, options in values.items()}
@@ -192,7 +192,7 @@ class _Names:
             if matches := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):
                 yield f"no version has the metric {name!r} yet. Did you mean {matches[0]}?"
 
-    def _of_experiment(self, experiment: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_experiment(self, experiment: Resource) -> Iterator[tuple[Field, str]]:
         model, deployed = experiment.spec["model"], deployed_models(self.resources)
         if model not in deployed:
             hint = did_you_mean(model, deployed, "models")

@@ -52,7 +52,7 @@ class Addition:
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class QuotaViolation:
     """The reason why a quota rejects new data.
 
     ``wait_s`` is the time after which it may fit, or 0 if waiting does not help. Data that
@@ -74,39 +74,39 @@ def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
     }
 
 
-def refusal_of(
+def find_quota_violation(
     quotas: DataQuotas, project: str, usage: DataUsage, addition: Addition, now: int
-) -> Refusal | None:
+) -> QuotaViolation | None:
     """Returns the longest-lasting reason to reject the addition, or None if it fits."""
     refusals = [
         refusal
         for address, quota in quotas.items()
         for refusal in (
-            _over_rows(quota.rows_per_day, address, project, usage, addition.rows, now),
-            _over_storage(quota.stored_gb, address, project, usage, addition.bytes),
+            _check_row_limit(quota.rows_per_day, address, project, usage, addition.rows, now),
+            _check_storage_limit(quota.stored_gb, address, project, usage, addition.bytes),
         )
         if refusal is not None
     ]
     return max(refusals, key=lambda each: (not each.wait_s, each.wait_s), default=None)
 
 
-def _over_rows(
+def _check_row_limit(
     limit: int | None, address: str, project: str, usage: DataUsage, rows: int, now: int
-) -> Refusal | None:
+) -> QuotaViolation | None:
     if limit is None or not rows or usage.rows + rows <= limit:
         return None
     if limit == 0:
         message = f"project {project} may not receive any rows ({address})"
-        return Refusal(message, f"{RAISE_QUOTA.capitalize()}.")
+        return QuotaViolation(message, f"{RAISE_QUOTA.capitalize()}.")
     if rows > limit:
-        return Refusal(
+        return QuotaViolation(
             f"{rows:,} rows exceed the daily limit of {limit:,} for project {project} ({address})",
             f"Retrying will not help. Send fewer rows, or {RAISE_QUOTA}.",
             is_too_large=True,
         )
     wait_s = _seconds_until(usage, limit - rows, now)
     hours, minutes = divmod(-(-wait_s // 60), 60)
-    return Refusal(
+    return QuotaViolation(
         f"project {project} has received {usage.rows:,} of {limit:,} rows in the last 24 hours "
         f"({address}), which leaves no room for {rows:,} more",
         f"Try again in {f'{hours} h ' if hours else ''}{minutes} min, or {RAISE_QUOTA}.",
@@ -122,29 +122,31 @@ def _seconds_until(usage: DataUsage, rows: int, now: int) -> int:
     return max(-((now - DAY - start) // SECOND), 1)
 
 
-def _over_storage(
+def _check_storage_limit(
     limit_gb: float | None, address: str, project: str, usage: DataUsage, size: int
-) -> Refusal | None:
+) -> QuotaViolation | None:
     # Data of unknown size needs at least one free byte.
     if limit_gb is None or usage.bytes + max(size, 1) <= limit_gb * GB:
         return None
     message = (
-        f"project {project} has {_gb(usage.bytes)} of {limit_gb:,g} GB in the lake ({address})"
+        f"project {project} has {_format_gb(usage.bytes)} of {limit_gb:,g} GB in the "
+        f"lake ({address})"
     )
     if size:
-        message += f", which leaves no room for {_gb(size)} GB more"
+        message += f", which leaves no room for {_format_gb(size)} GB more"
     if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:
         hint = f"Try again in a minute, when the latest events are compressed, or {RAISE_QUOTA}."
-        return Refusal(message, hint, MINUTE // SECOND)
+        return QuotaViolation(message, hint, MINUTE // SECOND)
     if usage.lake_bytes + max(size, 1) <= limit_gb * GB:
         hint = (
-            f"Replaced rows take {_gb(usage.replaced_bytes)} GB until their snapshots expire "
+            f"Replaced rows take {_format_gb(usage.replaced_bytes)} GB until their "
+            "snapshots expire "
             f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA}."
         )
-        return Refusal(message, hint)
+        return QuotaViolation(message, hint)
     hint = f"Retrying will not help. Remove old rows with keep= on a source, or {RAISE_QUOTA}."
-    return Refusal(message, hint)
+    return QuotaViolation(message, hint)
 
 
-def _gb(size: int) -> str:
+def _format_gb(size: int) -> str:
     return f"{size / GB:,.1f}" if size >= GB else f"{size / GB:.2g}"

@@ -10,9 +10,9 @@ from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.errors import QuotaTooSmall
 from tondo.app.quotas.policy.usage import quotas_of
 from tondo.features.definitions.sources import Source
-from tondo.serving.inputs.policy import USUAL_TIER
+from tondo.serving.inputs.policy import DEFAULT_TIER
 
-_WORDS: Mapping[str, str] = {
+_QUOTA_FIELDS: Mapping[str, str] = {
     "Deployment": "deployments",
     "FeatureView": "views",
     "Monitor": "monitors",
@@ -22,7 +22,7 @@ _WORDS: Mapping[str, str] = {
 }
 """The quota field that limits each resource kind."""
 PARTITIONS = "partitions"
-USUAL: Mapping[str, int] = {
+DEFAULT_RESOURCE_LIMITS: Mapping[str, int] = {
     PARTITIONS: 256,
     "monitors": 10_000,
     "schedules": 1_000,
@@ -46,7 +46,7 @@ class _Excess:
 
 def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
     """Raises QuotaTooSmall if a change increases a resource count beyond its limit."""
-    previous = _amounts(list(before))
+    previous = _count_resources(list(before))
     for excess in _excesses(after):
         if excess.count > previous[excess.project, excess.what]:
             raise QuotaTooSmall(
@@ -69,7 +69,7 @@ def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
                 )
 
 
-def over(resources: Sequence[Resource]) -> Iterator[str]:
+def over_limit_warnings(resources: Sequence[Resource]) -> Iterator[str]:
     """Yields a warning for each limit that a project exceeds."""
     for excess in _excesses(resources):
         usage = f"project {excess.project} has {excess.count:,} {excess.what}"
@@ -83,7 +83,7 @@ def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
         if resource.kind == "Project":
             tiers[resource.name] = resource.spec["tier"]
         elif resource.kind in ("Chain", "Deployment"):
-            tiers.setdefault(resource.project, USUAL_TIER)
+            tiers.setdefault(resource.project, DEFAULT_TIER)
     return tiers
 
 
@@ -101,14 +101,14 @@ def _default_monitors(resources: Sequence[Resource]) -> set[str]:
     return addresses
 
 
-def _amounts(resources: Sequence[Resource]) -> _Amounts:
+def _count_resources(resources: Sequence[Resource]) -> _Amounts:
     """Counts resources by project and quota field, including stream partitions."""
     amounts: _Amounts = Counter()
     exempt = _default_monitors(resources)
     for resource in resources:
         if resource.address in exempt:
             continue
-        if field := _WORDS.get(resource.kind):
+        if field := _QUOTA_FIELDS.get(resource.kind):
             amounts[resource.project, field] += 1
         if isinstance(source := resource.definition, Source) and source.stream:
             amounts[resource.project, PARTITIONS] += source.partitions
@@ -117,12 +117,16 @@ def _amounts(resources: Sequence[Resource]) -> _Amounts:
 
 def _excesses(resources: Sequence[Resource]) -> Iterator[_Excess]:
     quotas = [resource for resource in resources if resource.kind == "Quota"]
-    amounts = _amounts(resources)
+    amounts = _count_resources(resources)
     limits = {project: quotas_of(quotas, project) for project, _ in amounts}
     for (project, field), count in amounts.items():
         values = {name: getattr(quota, field) for name, quota in limits[project].items()}
         explicit = {name: limit for name, limit in values.items() if limit is not None}
-        defaults = {"the default limit": USUAL[field]} if field in USUAL else {}
+        defaults = (
+            {"the default limit": DEFAULT_RESOURCE_LIMITS[field]}
+            if field in DEFAULT_RESOURCE_LIMITS
+            else {}
+        )
         for address, limit in (explicit or defaults).items():
             if count > limit:
                 yield _Excess(project, field, count, limit, address)

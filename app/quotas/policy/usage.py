@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.features.durations import DAY, HOUR, SECOND
 
@@ -17,7 +17,7 @@ _CPU, _GPU = "cpuSeconds", "gpuSeconds"
 
 
 @dataclass(frozen=True, slots=True)
-class Used:
+class TrainingUsage:
     """A project's active training runs, and its CPU and GPU hours within ``WINDOW``."""
 
     trainings: int = 0
@@ -39,14 +39,18 @@ def quotas_of(quotas: Iterable[Resource], project: str) -> Mapping[str, QuotaSpe
     return {name: spec for name, spec in specs.items() if fnmatchcase(project, spec.given)}
 
 
-def used(runs: Iterable[Stored], open_runs: Collection[str], now: int) -> Used:
+def training_usage(
+    runs: Iterable[StoredResource], open_runs: Collection[str], now: int
+) -> TrainingUsage:
     """Sums the usage of a project's runs. ``open_runs`` are the unfinished runs."""
     recent = [run.status.detail for run in runs if run.created_at >= now - WINDOW]
     cpu, gpu = (sum(each.get(name) or 0.0 for each in recent) for name in (_CPU, _GPU))
-    return Used(len(open_runs), cpu * SECOND / HOUR, gpu * SECOND / HOUR)
+    return TrainingUsage(len(open_runs), cpu * SECOND / HOUR, gpu * SECOND / HOUR)
 
 
-def spent(quotas: Mapping[str, QuotaSpec], project: str, usage: Used) -> str:
+def exhausted_quota_reason(
+    quotas: Mapping[str, QuotaSpec], project: str, usage: TrainingUsage
+) -> str:
     """Returns the reason why a project cannot start another run, or an empty string."""
     for address, quota in sorted(quotas.items()):
         if quota.trainings is not None and usage.trainings >= quota.trainings:

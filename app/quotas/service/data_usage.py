@@ -14,7 +14,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
@@ -24,7 +24,7 @@ from tondo.app.quotas.service.footprints import Footprints
 from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.footprint import Footprint, loads
-from tondo.features.offline.upkeep import KeptLake
+from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
@@ -74,11 +74,11 @@ class _Definitions:
         sources = [*_sources(catalog.replaced("Source")), *current]
         return cls(
             revision,
-            frozenset(source.table for source in _latest(sources, "table", project)),
+            frozenset(source.table for source in _owned_sources(sources, "table", project)),
             frozenset(source.table for _, source in sources),
             _prediction_logs(catalog),
-            _latest(sources, "stream", project),
-            frozenset(source.stream for source in _latest(current, "stream", project)),
+            _owned_sources(sources, "stream", project),
+            frozenset(source.stream for source in _owned_sources(current, "stream", project)),
         )
 
 
@@ -87,7 +87,7 @@ class UsageMeter:
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._lake: tuple[KeptLake, Footprints] | None = None
+        self._lake: tuple[MaintainedLake, Footprints] | None = None
         self._definitions: dict[str, _Definitions] = {}
         self._logs: dict[tuple[str, int], Any] = {}
 
@@ -96,7 +96,9 @@ class UsageMeter:
         now = self._platform.clock.now()
         definitions = self._definitions_of(project)
         # The logs are read before the lake, so that events which land meanwhile are not missed.
-        streams = [(source, self._partitions(source)) for source in self._with_logs(definitions)]
+        streams = [
+            (source, self._partitions(source)) for source in self._sources_with_logs(definitions)
+        ]
         received, others = self.tables(project)
         partitions = [
             partition for _, stream_partitions in streams for partition in stream_partitions
@@ -142,7 +144,7 @@ class UsageMeter:
                 definitions = self._definitions[project] = _Definitions.read(catalog, project)
         return definitions
 
-    def _with_logs(self, definitions: _Definitions) -> list[Source]:
+    def _sources_with_logs(self, definitions: _Definitions) -> list[Source]:
         """The project's sources that may have a log. Opening any other would create it."""
         on_server, logs = self._platform.settings.stream.log != "embedded", self._platform.home.log
         return [
@@ -160,7 +162,7 @@ class UsageMeter:
         return [_Partition(log, number, log.end(number)) for number in range(source.partitions)]
 
 
-def usage_under(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
+def data_usage_by_project(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
     """Returns the daily rows and storage of each project that a data quota applies to."""
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Source", "ModelFamily")}
@@ -195,7 +197,7 @@ def _sources(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
     return [(project, each) for project, each in definitions if isinstance(each, Source)]
 
 
-def _latest(sources: Iterable[tuple[str, Source]], field: str, project: str) -> list[Source]:
+def _owned_sources(sources: Iterable[tuple[str, Source]], field: str, project: str) -> list[Source]:
     """Returns the project's sources that are the most recent owner of a table or stream.
 
     Deleting a source leaves its data behind, so deleted ones count too.
@@ -208,7 +210,7 @@ def _latest(sources: Iterable[tuple[str, Source]], field: str, project: str) -> 
 
 def _prediction_logs(catalog: Catalog) -> dict[str, str]:
     """The project of each prediction log, by table."""
-    homes = homes_of_logs(catalog.resources("Chain", "ModelFamily"))
+    homes = prediction_log_projects(catalog.resources("Chain", "ModelFamily"))
     return {table_name(name): home for name, home in homes.items()}
 
 

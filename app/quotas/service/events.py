@@ -18,9 +18,9 @@ from tondo.app.quotas.policy.data import (
     Addition,
     DataQuotas,
     DataUsage,
-    Refusal,
+    QuotaViolation,
     data_quotas_of,
-    refusal_of,
+    find_quota_violation,
 )
 from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.durations import MINUTE, SECOND
@@ -30,7 +30,7 @@ _MAX_AGE = 5 * SECOND
 _MAX_AGE_TO_REFUSE = SECOND
 _PAUSE_FACTOR = 10
 """The minimum pause between measurements, as a multiple of the last one's duration."""
-_IDLE = 10 * MINUTE
+_IDLE_TIMEOUT = 10 * MINUTE
 _log = logging.getLogger("tondo.events")
 
 
@@ -51,7 +51,7 @@ class EventQuotas:
         return cached[1]
 
     @contextmanager
-    def admitted(self, project: str, quotas: DataQuotas, batch: Addition) -> Iterator[None]:
+    def admit_batch(self, project: str, quotas: DataQuotas, batch: Addition) -> Iterator[None]:
         """Reserves room for a batch that is appended inside the block.
 
         Raises OverQuota if it will fit later, TooLarge if it exceeds the daily limit by itself,
@@ -95,12 +95,12 @@ class _Budget:
                 refusal = self._refusal(quotas, batch, _MAX_AGE_TO_REFUSE)
             if refusal is not None:
                 raise _error_of(refusal)
-            self._in_flight = _plus(self._in_flight, batch)
-            self._unmeasured = _plus(self._unmeasured, batch)
+            self._in_flight = _add(self._in_flight, batch)
+            self._unmeasured = _add(self._unmeasured, batch)
 
     def finish(self, batch: Addition) -> None:
         with self._lock:
-            self._in_flight = _plus(self._in_flight, Addition(-batch.rows, -batch.bytes))
+            self._in_flight = _add(self._in_flight, Addition(-batch.rows, -batch.bytes))
 
     def expire(self) -> None:
         self._is_expired = True
@@ -109,23 +109,23 @@ class _Budget:
         if not self._lock.acquire(blocking=False):
             return
         try:
-            if self._clock.now() - self._measured_at >= _IDLE:
+            if self._clock.now() - self._measured_at >= _IDLE_TIMEOUT:
                 self._usage = None
                 self._meter.close()
         finally:
             self._lock.release()
 
-    def _refusal(self, quotas: DataQuotas, batch: Addition, max_age: int) -> Refusal | None:
-        measured, recent, now = self._measured(max_age), self._unmeasured, self._clock.now()
+    def _refusal(self, quotas: DataQuotas, batch: Addition, max_age: int) -> QuotaViolation | None:
+        measured, recent, now = self._measure(max_age), self._unmeasured, self._clock.now()
         usage = replace(
             measured,
             rows_since=lambda start: measured.rows_since(start) + recent.rows * (start <= now),
             log_bytes=measured.log_bytes + recent.bytes,
         )
         # The size of a request says little about its size in the lake.
-        return refusal_of(quotas, self._project, usage, Addition(batch.rows), now)
+        return find_quota_violation(quotas, self._project, usage, Addition(batch.rows), now)
 
-    def _measured(self, max_age: int) -> DataUsage:
+    def _measure(self, max_age: int) -> DataUsage:
         """Returns a recent measurement, or the last successful one if the lake is down."""
         started = self._clock.now()
         is_recent = 0 <= started - self._measured_at < max(max_age, self._pause)
@@ -146,11 +146,11 @@ class _Budget:
         return self._usage
 
 
-def _plus(left: Addition, right: Addition) -> Addition:
+def _add(left: Addition, right: Addition) -> Addition:
     return Addition(left.rows + right.rows, left.bytes + right.bytes)
 
 
-def _error_of(refusal: Refusal) -> TondoError:
+def _error_of(refusal: QuotaViolation) -> TondoError:
     hint = f"{refusal.hint} No event was appended."
     if refusal.wait_s:
         return OverQuota(refusal.what, hint, refusal.wait_s)

@@ -9,14 +9,14 @@ import orjson
 
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import Snapshot
-from tondo.features.offline.upkeep import KeptLake
+from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.system.files import atomic_write, unique_temporary
 
 
 class Footprints:
     """The footprints of a lake's tables. The files in ``folder`` can be removed at any time."""
 
-    def __init__(self, lake: KeptLake, folder: Path) -> None:
+    def __init__(self, lake: MaintainedLake, folder: Path) -> None:
         self._lake, self._folder = lake, folder
         self._cache: dict[str, Footprint] = {}
 

@@ -13,11 +13,11 @@ import pyarrow.parquet as pq
 
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.installation.compose import Platform
-from tondo.app.quotas.policy.data import Addition, DataQuotas, data_quotas_of, refusal_of
+from tondo.app.quotas.policy.data import Addition, DataQuotas, data_quotas_of, find_quota_violation
 from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
-from tondo.features.offline.ingest import Range, Screen, open_intake
+from tondo.features.offline.ingest import RowValidator, TimeRange, plan_ingest
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.reading.table import TypedRows
 
@@ -49,7 +49,7 @@ class StorageQuota:
             return
         with closing(UsageMeter(self.platform)) as meter:
             usage = meter.measure(self.project)
-            refusal = refusal_of(self.quotas, self.project, usage, addition, usage.at)
+            refusal = find_quota_violation(self.quotas, self.project, usage, addition, usage.at)
         if refusal is not None:
             raise QuotaUsedUp(refusal.what, f"{refusal.hint} Nothing was added.")
 
@@ -63,7 +63,12 @@ class StorageQuota:
         self.check_tables(table for file in files for table in file.tables())
 
     def check_ingest(
-        self, source: Source, files: Sequence[Path], span: Range | None, again: bool, **reading: Any
+        self,
+        source: Source,
+        files: Sequence[Path],
+        span: TimeRange | None,
+        again: bool,
+        **reading: Any,
     ) -> None:
         """Raises Conflict if the files' new rows and dead letters would exceed a quota.
 
@@ -73,10 +78,10 @@ class StorageQuota:
         if not self.quotas:
             return
         lake, loads_all = self.platform.lake(), again or span is not None
-        intake = open_intake(lake, source, files, again=loads_all, **reading)
+        intake = plan_ingest(lake, source, files, again=loads_all, **reading)
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
         latest = self.platform.clock.now() + tolerance
-        screen = Screen(intake.source, latest, tolerance, intake.is_first)
+        screen = RowValidator(intake.source, latest, tolerance, intake.is_first)
         with known_rows(lake, intake.source, again) as stored_rows:
             tables = (table for file in intake.todo for table in file.tables())
             new = _size_of(

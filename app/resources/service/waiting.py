@@ -29,7 +29,7 @@ def wait_for(
         if any(_holds(resource, each) for each in (condition, *alternatives)):
             return
         if time.monotonic() >= deadline:
-            raise _still_waiting(resource, condition, timeout_s)
+            raise _timeout_error(resource, condition, timeout_s)
         time.sleep(_POLL_SECONDS)
 
 
@@ -72,7 +72,7 @@ def _holds(resource: ResourceDocument, condition: str) -> bool:
     return name in (status["phase"].lower(), *conditions)
 
 
-def _still_waiting(resource: ResourceDocument, condition: str, timeout: float) -> Unavailable:
+def _timeout_error(resource: ResourceDocument, condition: str, timeout: float) -> Unavailable:
     address, status = f"{resource['kind']}/{resource['metadata']['name']}", resource["status"]
     ready = next((each for each in status["conditions"] if each["type"] == "Ready"), None)
     message = f": {ready['message']}" if ready and ready["message"] else ""

@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.errors import usage
 from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    aligned,
+    align_columns,
     as_yaml,
-    brief,
     cell,
-    counted,
+    format_count,
+    format_short_time,
     say,
     show_list,
     show_one,
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 
-_MOST = 10_000
+_MAX_RUNS = 10_000
 """The number of recent runs that filters search."""
 Run = Annotated[
     str,
@@ -52,7 +52,7 @@ def list_runs(
     """List training runs, newest first."""
     from tondo.app.runs.service import run_search
 
-    rows = here().runs(model or "", _MOST)
+    rows = current_client().runs(model or "", _MAX_RUNS)
     with usage():
         matches = run_search.select(rows, where or ())
         matches = run_search.sort(matches, sort) if sort else matches
@@ -63,7 +63,7 @@ def list_runs(
         "METRIC": lambda row: row["metric"],
         "VALUE": lambda row: row["value"],
         **({sort.upper(): lambda row: run_search.value_of(row, sort)} if sort else {}),
-        "BEGAN": lambda row: brief(row["began"]),
+        "BEGAN": lambda row: format_short_time(row["began"]),
         "SECONDS": lambda row: row["seconds"],
         "BY": lambda row: row["by"],
     }
@@ -74,8 +74,8 @@ def list_runs(
 @app.command()
 def show(run: Run, output: OutputOption = Output.table) -> None:
     """Show a run's details."""
-    data = here().run(run)
-    show_one(data, output, lambda: as_yaml({**data, "began": brief(data["began"])}))
+    data = current_client().run(run)
+    show_one(data, output, lambda: as_yaml({**data, "began": format_short_time(data["began"])}))
 
 
 @app.command()
@@ -87,9 +87,9 @@ def compare(
     """Compare the parameters, code, data and metrics of runs."""
     from tondo.app.runs.service import run_search
 
-    runs = [here().run(name) for name in names]
+    runs = [current_client().run(name) for name in names]
     data = run_search.compare(runs)
-    show_one(data, output, lambda: _compared(names, data, has_equal=equal))
+    show_one(data, output, lambda: _format_comparison(names, data, has_equal=equal))
 
 
 @app.command()
@@ -98,10 +98,10 @@ def follow(run: Run, output: OutputOption = Output.table) -> None:
 
     Ctrl-C stops this command without canceling the run.
     """
-    name = here().run(run)["run"]
+    name = current_client().run(run)["run"]
     with progress(name, in_logs=True) as advance:
-        row = here().follow_run(name, advance)
-    show_one(row, output, lambda: _ended(row))
+        row = current_client().follow_run(name, advance)
+    show_one(row, output, lambda: _format_status(row))
 
 
 @app.command()
@@ -109,25 +109,25 @@ def cancel(run: Run, output: OutputOption = Output.table) -> None:
     """Cancel a run, so that it registers no version."""
     from tondo.app.catalog.run_status import OPEN
 
-    current = here().run(run)
+    current = current_client().run(run)
     name = current["run"]
     if current["phase"] not in OPEN:
         say(f"nothing to do: {name} has ended ({current['phase'].lower()})")
         return
     with progress(f"cancel {name}"):
-        row = here().cancel_run(name)
-    show_one(row, output, lambda: _ended(row))
+        row = current_client().cancel_run(name)
+    show_one(row, output, lambda: _format_status(row))
 
 
-def _ended(row: RunState) -> str:
+def _format_status(row: RunState) -> str:
     return f"{row['run']}: {row['phase'].lower()}: {row['message']}"
 
 
-def _compared(names: list[str], data: RunComparison, *, has_equal: bool) -> str:
+def _format_comparison(names: list[str], data: RunComparison, *, has_equal: bool) -> str:
     rows = [[row["name"], *map(cell, row["values"])] for row in data["different"]]
     if has_equal:
         rows += [[name, *[cell(value)] * len(names)] for name, value in data["equal"].items()]
-    lines = aligned([["VALUE", *names], *rows]) if rows else ["no difference"]
+    lines = align_columns([["VALUE", *names], *rows]) if rows else ["no difference"]
     if data["equal"] and not has_equal:
-        lines.append(f"{counted(len(data['equal']), 'value')} equal (--equal lists them)")
+        lines.append(f"{format_count(len(data['equal']), 'value')} equal (--equal lists them)")
     return "\n".join(lines)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here, pairs
+from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.terminal.output import Output, OutputOption, cell, is_confirmed, note, show_one
 from tondo.app.terminal.progress import progress
 
@@ -80,7 +80,7 @@ def train(
     cache.
     """
     request = {
-        "settings": pairs(settings or (), "--set"),
+        "settings": parse_pairs(settings or (), "--set"),
         "promote": promote,
         "why": why,
         "from": first or "",
@@ -103,14 +103,14 @@ def run_training(
     is_local: bool | None,
 ) -> FinishedRun:
     """Trains a model and shows progress. Ctrl-C cancels the run."""
-    here()._warn_of_other_code(model, project)
+    current_client()._warn_of_other_code(model, project)
     if is_local is None:
-        is_local = here()._is_job_driver()
-        if not is_local and (why := here()._why_here(model, request, project)):
+        is_local = current_client()._is_job_driver()
+        if not is_local and (why := current_client()._why_here(model, request, project)):
             is_local = True
             note(f"training in this process, as {why} (--job trains on the cluster)")
     with progress(f"{verb} {model}", in_logs=True) as advance:
-        run = here()._run_to_end(
+        run = current_client()._run_to_end(
             model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_leave
         )
     for view in run.get("toMaterialize", ()):
@@ -126,7 +126,7 @@ def _cancel_or_leave(run_id: str) -> None:
             note(f"It is still running. Follow it: tondo runs follow {run_id}")
             return
     note("cancelling the run")
-    run = here().cancel_run(run_id)
+    run = current_client().cancel_run(run_id)
     note(f"{run_id}: {run['phase'].lower()}: {run['message']}")
 
 

@@ -13,7 +13,7 @@ from tondo.app.catalog.names import STORED
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import open_platform
 from tondo.app.runs.commands.training import train_text
-from tondo.app.runs.service.request import kept_request
+from tondo.app.runs.service.request import load_run_request
 from tondo.app.runs.service.training import run_here
 from tondo.app.terminal.output import note, say
 from tondo.app.terminal.progress import progress
@@ -21,7 +21,7 @@ from tondo.app.terminal.progress import progress
 
 def main(folder: Path) -> int:
     """Trains as requested. Returns 0 if it succeeds."""
-    request = kept_request(folder)
+    request = load_run_request(folder)
     title = f"{'tune' if request.search else 'train'} {request.family}"
     try:
         with progress(title, in_logs=True) as advance:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import pairs
+from tondo.app.client.session import parse_pairs
 from tondo.app.runs.commands.training import (
     Family,
     Local,
@@ -18,12 +18,19 @@ from tondo.app.runs.commands.training import (
     run_training,
     train_text,
 )
-from tondo.app.terminal.output import Output, OutputOption, aligned, cell, counted, show_one
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    align_columns,
+    cell,
+    format_count,
+    show_one,
+)
 
 if TYPE_CHECKING:
     from tondo.training.results import TuningSummary
 
-_SHOWN = 10
+_MAX_TRIALS_SHOWN = 10
 
 
 class Method(StrEnum):
@@ -71,7 +78,7 @@ def tune(
     Trials are compared on the validation rows. Only the best one is tested and registered.
     """
     request = {
-        "settings": pairs(settings or (), "--set"),
+        "settings": parse_pairs(settings or (), "--set"),
         "promote": promote,
         "why": why,
         "search": {
@@ -98,19 +105,23 @@ def tune_text(search: TuningSummary) -> str:
             str(row["trial"]),
             *(cell(row[name]) for name in ("value", "noise", "rounds")),
             f"{row['seconds']:.1f}",
-            *(_short(row["parameters"].get(name)) for name in names),
+            *(_format_value(row["parameters"].get(name)) for name in names),
         ]
-        for row in rows[:_SHOWN]
+        for row in rows[:_MAX_TRIALS_SHOWN]
     ]
-    return "\n".join([*aligned([head, *cells]), "", *_endings(search), _verdict(search), ""])
+    return "\n".join(
+        [*align_columns([head, *cells]), "", *_summary_lines(search), _verdict(search), ""]
+    )
 
 
-def _endings(search: TuningSummary) -> list[str]:
+def _summary_lines(search: TuningSummary) -> list[str]:
     trials = search["trials"]
     states = [trial["state"] for trial in trials]
     parts = [f"{states.count(state)} {state}" for state in dict.fromkeys(states)]
     failed = {trial["reason"]: trial["trial"] for trial in trials if trial["state"] == "failed"}
-    lines = [f"{counted(len(trials), 'trial')} in {search['seconds']:.0f} s: {', '.join(parts)}"]
+    lines = [
+        f"{format_count(len(trials), 'trial')} in {search['seconds']:.0f} s: {', '.join(parts)}"
+    ]
     return lines + [f"trial {number} failed: {reason}" for reason, number in failed.items()]
 
 
@@ -120,5 +131,5 @@ def _verdict(search: TuningSummary) -> str:
     return f"{best}; not distinguishable from it: {', '.join(alike)}" if alike else best
 
 
-def _short(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return f"{value:.4g}" if isinstance(value, float) else cell(value)

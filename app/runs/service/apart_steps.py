@@ -18,14 +18,19 @@ import orjson
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.submitters import inherited_variables
-from tondo.app.installation.other_nodes import kept_near
+from tondo.app.installation.other_nodes import pin_to_home
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_limited
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.errors import Unavailable
 from tondo.features.system.child_failure import ChildFailure
-from tondo.features.system.compute_time import ComputeTime, count, counted, measured
+from tondo.features.system.compute_time import (
+    ComputeTime,
+    count,
+    total_worker_time,
+    with_compute_time,
+)
 from tondo.features.system.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
@@ -33,7 +38,7 @@ from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
 from tondo.training.progress import silent
 from tondo.training.steps import RunContext
-from tondo.training.trainers.port import LateTrainer
+from tondo.training.trainers.port import LazyTrainer
 
 _ERROR, _REQUEST, _WORKERS = "error.json", "request.json", "workers.json"
 _RETRIES = 3
@@ -41,7 +46,7 @@ _RETRIES = 3
 
 
 @dataclass(frozen=True, slots=True)
-class ApartSteps:
+class IsolatedStepRunner:
     """Runs steps of the model in ``file`` in a separate process.
 
     ``connected`` returns Ray, connected to the cluster; without it, steps run on this machine.
@@ -94,8 +99,8 @@ class ApartSteps:
         if self.connected is None:
             return run_limited(command, *limits)
         ray = self.connected()
-        options = kept_near(Home(self.home), task_options(resources))
-        task = ray.remote(measured(run_limited, resources.gpus))
+        options = pin_to_home(Home(self.home), task_options(resources))
+        task = ray.remote(with_compute_time(run_limited, resources.gpus))
         running = task.options(name=name, max_retries=_RETRIES, **options).remote(command, *limits)
         try:
             (status, limit), time = ray.get(running)
@@ -114,7 +119,7 @@ def task_options(resources: Resources) -> dict[str, Any]:
     return options | ({"label_selector": resources.labels} if resources.labels else {})
 
 
-def _work(folder: Path, request: Mapping[str, Any]) -> None:
+def _run_step(folder: Path, request: Mapping[str, Any]) -> None:
     """Runs the requested step in this process."""
     values = StepCache(folder / "values", sys.maxsize)
 
@@ -124,7 +129,7 @@ def _work(folder: Path, request: Mapping[str, Any]) -> None:
 
     model = replace(load_model(Path(request["file"])), **read("settings"))
     platform = open_platform(home=Path(request["home"]))
-    trainer = LateTrainer(lambda: trainer_of(platform, model, platform.cluster()))
+    trainer = LazyTrainer(lambda: trainer_of(platform, model, platform.cluster()))
     frame, clock = read("frame"), platform.clock
     context = RunContext(model, frame, request["run"], folder.parent, trainer, clock, silent)
     function = getattr(model, request["step"]) or getattr(steps, request["step"])
@@ -132,11 +137,11 @@ def _work(folder: Path, request: Mapping[str, Any]) -> None:
     values.put("output", function(context, *inputs))
 
 
-def _answer(folder: Path) -> int:
+def _main(folder: Path) -> int:
     try:
         request = orjson.loads((folder / _REQUEST).read_bytes())
         with user_errors(import_folders(Path(request["file"]))[1]):
-            _work(folder, request)
+            _run_step(folder, request)
     except Exception as error:
         traceback.print_exc()
         what, hint = f"{type(error).__name__}: {error}", f"Read {folder / 'log'}"
@@ -144,9 +149,9 @@ def _answer(folder: Path) -> int:
         (folder / _ERROR).write_bytes(failure.encode())
         return 1
     finally:
-        (folder / _WORKERS).write_bytes(orjson.dumps(asdict(counted())))
+        (folder / _WORKERS).write_bytes(orjson.dumps(asdict(total_worker_time())))
     return 0
 
 
 if __name__ == "__main__":
-    sys.exit(_answer(Path(sys.argv[1])))
+    sys.exit(_main(Path(sys.argv[1])))

@@ -38,7 +38,7 @@ class Node:
             memory=int(self.resources.get("memory", 0)),
             spot=True if self.labels.get(SPOT) == "true" else None,
         )
-        return _text(capacity)
+        return _format_resources(capacity)
 
 
 def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
@@ -48,19 +48,20 @@ def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
         if not any(node.holds(needed) for node in nodes):
             kinds = "; ".join(sorted({node.text() for node in nodes}))
             raise BadInput(
-                f"{model.family}: the step {step} requires {_text(needed)}, which no node has",
+                f"{model.family}: the step {step} requires {_format_resources(needed)}, "
+                "which no node has",
                 f"The cluster's nodes have: {kinds}. Request less, or train with --local.",
             )
 
 
-def nodes_of(ray: Any) -> list[Node]:
+def live_nodes(ray: Any) -> list[Node]:
     """The live nodes of the cluster that Ray is connected to."""
     return [
         Node(node["Resources"], node.get("Labels") or {}) for node in ray.nodes() if node["Alive"]
     ]
 
 
-def _text(needed: Resources) -> str:
+def _format_resources(needed: Resources) -> str:
     parts = [f"{needed.cpus} CPU{'' if needed.cpus == 1 else 's'}"]
     if needed.gpus:
         kind = f" ({needed.gpu_type})" if needed.gpu_type else ""

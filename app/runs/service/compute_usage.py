@@ -15,10 +15,10 @@ from secrets import token_hex
 import orjson
 
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.quotas.policy.usage import WINDOW
 from tondo.features.system.clock import Clock
-from tondo.features.system.compute_time import ComputeTime, Meter
+from tondo.features.system.compute_time import ComputeMeter, ComputeTime
 
 USAGE_FILE = "compute.json"
 """The file in a run's folder that stores its compute time."""
@@ -43,12 +43,12 @@ class _ProcessMeter:
     """Splits this process's time evenly among its runs to avoid double counting."""
 
     def __init__(self) -> None:
-        self._lock, self._meter = threading.RLock(), Meter()
+        self._lock, self._meter = threading.RLock(), ComputeMeter()
         self._distributed, self._running = ComputeTime(), list[Usage]()
 
     def distribute(self) -> None:
         with self._lock:
-            total = self._meter.taken()
+            total = self._meter.elapsed()
             new, self._distributed = total - self._distributed, total
             count = len(self._running)
             for usage in self._running:
@@ -71,13 +71,13 @@ _process = _ProcessMeter()
 
 
 @contextmanager
-def metered(file: Path) -> Iterator[Usage]:
+def track_usage(file: Path) -> Iterator[Usage]:
     """Adds the block's compute time to ``file``, every few seconds and on exit."""
     usage, stop = Usage(saved_usage(file) or ComputeTime()), threading.Event()
 
     def save() -> None:
         with suppress(OSError):  # the training itself reports a full disk
-            write_whole(file, usage.total())
+            write_json_atomically(file, usage.total())
 
     def keep_saving() -> None:
         while not stop.wait(_SAVE_EVERY_S):

@@ -16,7 +16,7 @@ def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
     parts = (time.cpu, prices.cpu_hour_price), (time.gpu, prices.gpu_hour_price)
     if any(seconds and not price for seconds, price in parts):
         return None
-    return _short(sum(seconds * price for seconds, price in parts) / _HOUR_S)
+    return _round(sum(seconds * price for seconds, price in parts) / _HOUR_S)
 
 
 def run_costs(time: ComputeTime, prices: TrainingSettings) -> RunCosts:
@@ -34,9 +34,9 @@ def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> Predict
         return {}
     seconds = version.profile["row_us"] * _PREDICTIONS / 1e6
     cost = cost_of(ComputeTime(seconds), prices)
-    return {"predictions": _PREDICTIONS, "cpuSeconds": _short(seconds), "cost": cost}
+    return {"predictions": _PREDICTIONS, "cpuSeconds": _round(seconds), "cost": cost}
 
 
-def _short(number: float) -> float:
+def _round(number: float) -> float:
     """Rounds to three significant digits."""
     return float(f"{number:.3g}")

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 
 from tondo.features.durations import SECOND, duration
-from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
 
 _WATCH_SECONDS = 0.2
@@ -29,7 +29,7 @@ def run_limited(
     started = time.monotonic()
     with log.open("wb") as output:
         process = subprocess.Popen(
-            command, stdout=output, stderr=subprocess.STDOUT, env=importing_tondo(os.environ)
+            command, stdout=output, stderr=subprocess.STDOUT, env=with_tondo_on_path(os.environ)
         )
         try:
             while True:

@@ -33,7 +33,7 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     try:
         return _find(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
-        if (sent := latest_sent(platform, family)) is not None:
+        if (sent := latest_uploaded_project(platform, family)) is not None:
             return _find(platform, family, [sent])
         if origin is None or origin.exists():
             raise error from None
@@ -41,7 +41,7 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
         raise NotFound(what, "Apply its project from its new path: tondo apply PATH") from None
 
 
-def latest_sent(platform: Platform, family: str) -> Path | None:
+def latest_uploaded_project(platform: Platform, family: str) -> Path | None:
     """Returns the family's latest uploaded project; None if the family was applied locally."""
     with platform.catalog() as catalog:
         applied = catalog.find("ModelFamily", family)
@@ -49,17 +49,19 @@ def latest_sent(platform: Platform, family: str) -> Path | None:
         return None
     with platform.gallery() as gallery:
         versions = gallery.list(family)
-    projects = (sent_for(platform.home, version.lineage.run_id) for version in reversed(versions))
+    projects = (
+        uploaded_project(platform.home, version.lineage.run_id) for version in reversed(versions)
+    )
     return next(filter(None, projects), None)
 
 
-def sent_for(home: Home, run_id: str) -> Path | None:
+def uploaded_project(home: Home, run_id: str) -> Path | None:
     """Returns the project uploaded for a run, if any."""
-    folder = sent_to(home, run_id)
+    folder = project_upload_dir(home, run_id)
     return folder if run_id and folder.is_dir() else None
 
 
-def sent_to(home: Home, run_id: str) -> Path:
+def project_upload_dir(home: Home, run_id: str) -> Path:
     """Returns the directory for a run's uploaded project."""
     return home.training / run_id / "project"
 
@@ -87,7 +89,7 @@ def _projects(catalog: Catalog, project: str) -> list[Path]:
     return [here, *nearby, *applied] if in_ray_job() else [*applied, here, *nearby]
 
 
-def own_model(platform: Platform, file: Path) -> CanvasModel:
+def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     """Loads a model and resolves its family, services and table to their stored names."""
     with user_errors(import_folders(file)[1]):
         model = load_model(file)

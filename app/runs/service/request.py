@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import BadInput
-from tondo.app.installation.jobs.files import write_whole
+from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.installation.run_lookup import REQUEST_FILE
 
 
@@ -78,9 +78,9 @@ class RunRequest:
                 "Remove --promote, or remove --to and --sample.",
             )
         if self.sample:
-            from tondo.training.sampling import sample_share  # which loads pandas
+            from tondo.training.sampling import sample_fraction  # which loads pandas
 
-            sample_share(self.sample, 1)
+            sample_fraction(self.sample, 1)
 
     @property
     def is_trial(self) -> bool:
@@ -109,13 +109,13 @@ def new_run_id(family: str) -> str:
     return f"{family}-{moment}-{secrets.token_hex(4)}"
 
 
-def keep_request(folder: Path, request: RunRequest) -> None:
+def save_run_request(folder: Path, request: RunRequest) -> None:
     """Saves a request in its run's folder."""
     folder.mkdir(parents=True, exist_ok=True)
-    write_whole(folder / REQUEST_FILE, asdict(request))
+    write_json_atomically(folder / REQUEST_FILE, asdict(request))
 
 
-def kept_request(folder: Path) -> RunRequest:
+def load_run_request(folder: Path) -> RunRequest:
     """Loads the request from a run's folder."""
     data = orjson.loads((folder / REQUEST_FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}

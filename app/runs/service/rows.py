@@ -11,14 +11,14 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.data.service.large_work import join_with
+from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
-from tondo.app.projects.service.applying import own_library
+from tondo.app.projects.service.applying import preview_library
 from tondo.app.runs.service.model_files import project_of
-from tondo.app.runs.service.served_training import SERVED_AT, served_frame, versions_that_read
+from tondo.app.runs.service.served_training import SERVED_AT, compatible_versions, served_frame
 from tondo.features.definitions.fingerprint import covers
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -32,7 +32,7 @@ from tondo.training.gallery import Gallery
 from tondo.training.learnable_rows import check_rows, rows_of_split
 from tondo.training.package import Package
 from tondo.training.progress import Progress, Report
-from tondo.training.sampling import sampled
+from tondo.training.sampling import sample_spine
 from tondo.training.spine import LABEL, read_spine, spine_columns, spine_table
 
 
@@ -55,7 +55,7 @@ class RowSource:
         """The compiled services of the model and its baselines, by name."""
         library = self.platform.library()
         if all(service.name != self.model.service for service in library.services()):
-            library = own_library(self.platform, project_of(self.file))  # it is not applied
+            library = preview_library(self.platform, project_of(self.file))  # it is not applied
         return {s: resolve(library, s) for s in (self.model.service, *self.model.baselines)}
 
     def frames(
@@ -68,10 +68,10 @@ class RowSource:
             if names <= set(spine_table(self.model, self.platform.lake()).names()):
                 needed.append(champion.plan)
         if self.model.spine.served:
-            return self._served(plans, needed, gallery)
-        return self._joined(plans, needed)
+            return self._served_frames(plans, needed, gallery)
+        return self._join_frames(plans, needed)
 
-    def _served(
+    def _served_frames(
         self, plans: Mapping[str, ServicePlan], needed: Sequence[ServicePlan], gallery: Gallery
     ) -> dict[str, TrainingFrame]:
         """The served features of the model's own service; baselines only use its columns."""
@@ -82,7 +82,7 @@ class RowSource:
             )
         self.report(Progress("read the prediction log"))
         plan = plans[self.model.service]
-        versions = versions_that_read(self.platform, gallery, plan)
+        versions = compatible_versions(self.platform, gallery, plan)
         lake = self.platform.lake()
         record_origin(self.folder, self._origin(spine_columns(self.model, [plan, *needed])))
         sources = self.platform.library().sources()
@@ -90,7 +90,7 @@ class RowSource:
         check_rows(self.model, read_frame(self.model, frame))
         return {plan.name: frame}
 
-    def _joined(
+    def _join_frames(
         self, plans: Mapping[str, ServicePlan], needed: Sequence[ServicePlan]
     ) -> dict[str, TrainingFrame]:
         """Joins the widest service first; services with a subset of its columns need no join."""
@@ -100,7 +100,7 @@ class RowSource:
         check_rows(self.model, spine)
         spine = rows_of_split(self.model, spine)
         if self.sample:
-            spine = sampled(self.model, spine, self.sample)
+            spine = sample_spine(self.model, spine, self.sample)
         frames: dict[str, TrainingFrame] = {}
         for plan in sorted(plans.values(), key=lambda p: -len(p.outputs)):
             if not any(covers(frame.plan, plan) for frame in frames.values()):
@@ -154,4 +154,4 @@ class RowSource:
     def _join(self) -> Join:
         if self.cluster is None:
             return local_join(self.platform.lake())
-        return join_with(self.platform)
+        return create_join(self.platform)

@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from tondo.app.catalog.feature_text import written
-from tondo.app.catalog.production import in_production
+from tondo.app.catalog.feature_text import format_feature
+from tondo.app.catalog.production import production_version
 from tondo.app.catalog.run_status import (
     CANCELLED,
     FAILED,
@@ -25,7 +25,7 @@ from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.data.service.expired_rows import expired_join_remarks
-from tondo.app.data.service.online import not_online
+from tondo.app.data.service.online import unmaterialized_views
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
@@ -34,17 +34,22 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder, run_result
-from tondo.app.runs.service.apart_steps import ApartSteps
-from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
-from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, metered
+from tondo.app.runs.service.apart_steps import IsolatedStepRunner
+from tondo.app.runs.service.cluster_fit import check_fit, live_nodes
+from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.runs import record_run
-from tondo.app.runs.service.signed_columns import checking_signature, in_signed_order
-from tondo.app.runs.service.trainers import importing, near_trainer, noting_unused, trainer_of
-from tondo.app.runs.service.tuning import check_search, searched
+from tondo.app.runs.service.signed_columns import with_signature_check, with_signature_order
+from tondo.app.runs.service.trainers import (
+    in_process_trainer,
+    trainer_of,
+    with_import_step,
+    with_unused_column_remark,
+)
+from tondo.app.runs.service.tuning import check_search, tune_model
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
@@ -52,22 +57,22 @@ from tondo.features.offline.column_history import missing_spine_history
 from tondo.features.offline.column_periods import column_period_remarks
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
-from tondo.features.outside.table import open_outside
-from tondo.features.system.progress import Advance
+from tondo.features.outside.table import open_external
+from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.project_folders import import_folders
 from tondo.features.values.number_text import score_text
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
-from tondo.training.comparison import frame_of
+from tondo.training.comparison import frame_for_service
 from tondo.training.elsewhere import IMPORTED
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.label_change import Label, label_change
-from tondo.training.learnable_rows import check_left_out, with_fixed_split
-from tondo.training.learned_rows import learned_rows
+from tondo.training.learnable_rows import check_excluded_columns, with_fixed_split
+from tondo.training.learned_rows import load_seen_rows
 from tondo.training.narrowed_rows import narrowed_row_remarks
 from tondo.training.package import load_package
-from tondo.training.package.mlflow import unpacked
+from tondo.training.package.mlflow import unpack_model
 from tondo.training.parameters import check_parameters
 from tondo.training.progress import Progress
 from tondo.training.promotion import Promote
@@ -75,10 +80,10 @@ from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
 from tondo.training.spine import spine_columns
 from tondo.training.stepping import Caching
-from tondo.training.trainers.port import LateTrainer, Trainer
+from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
 
-_RECORDED: Final = (
+_RECORDED_FIELDS: Final = (
     "version",
     "metric",
     "value",
@@ -131,7 +136,7 @@ class Run:
     file: Path
     cluster: Cluster | None
     commands: Control
-    advance: Advance
+    advance: ProgressCallback
     code: CodeState
     progress_text: ProgressText = field(default_factory=ProgressText)
     recorded_inputs: RunInputs | None = None
@@ -143,16 +148,16 @@ class Run:
 
     def recorded(self) -> TrainingResult:
         """Runs the training and records its outcome in a Run resource."""
-        with metered(self.folder / USAGE_FILE) as usage:
-            return self._recorded(usage)
+        with track_usage(self.folder / USAGE_FILE) as usage:
+            return self._run_and_record(usage)
 
-    def _recorded(self, usage: Usage) -> TrainingResult:
+    def _run_and_record(self, usage: Usage) -> TrainingResult:
         self._record(RUNNING, "training", usage)
         try:
             with run_folder.cancellable(self.folder):
                 with user_errors(import_folders(self.file)[1]):
                     result = self._result()
-                detail = {name: result[name] for name in _RECORDED if name in result}
+                detail = {name: result[name] for name in _RECORDED_FIELDS if name in result}
                 is_same = bool(result.get("nothingToDo"))
                 is_new = bool(result["version"]) and not is_same
                 why = f"version {result['version']}: {result['why']}" if is_new else result["why"]
@@ -175,41 +180,41 @@ class Run:
 
     def _result(self) -> TrainingResult:
         if self.request.file is not None:
-            return self._imported(self.request.file)
+            return self._import_file(self.request.file)
         model, caching = self.model, self._caching()
         check_parameters(model, caching.cache if caching else None)
         if model.without and self.recorded_inputs is None:
-            check_left_out(model, self._rows.plans()[model.service])
+            check_excluded_columns(model, self._rows.plans()[model.service])
         if self.request.search is not None:
             check_search(self.request.search, model, self.platform.settings)
         if self.cluster is not None and self.cluster.owned:  # an external one may scale up
-            check_fit(model, nodes_of(connect(self.cluster)))
-        return self._result_of(model)
+            check_fit(model, live_nodes(connect(self.cluster)))
+        return self._run_model(model)
 
-    def _imported(self, path: Path) -> TrainingResult:
+    def _import_file(self, path: Path) -> TrainingResult:
         plan = self._rows.plans()[self.model.service]
-        with unpacked(path) as (file, logged):
+        with unpack_model(path) as (file, logged):
             names, family = logged.columns, self.model
             model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
-            model = in_signed_order(model, names, plan)
-            model = importing(model, replace(self.request, file=file), plan, logged)
-            model = noting_unused(checking_signature(model, names), family, plan)
-            return self._result_of(model)
+            model = with_signature_order(model, names, plan)
+            model = with_import_step(model, replace(self.request, file=file), plan, logged)
+            model = with_unused_column_remark(with_signature_check(model, names), family, plan)
+            return self._run_model(model)
 
-    def _result_of(self, model: CanvasModel) -> TrainingResult:
+    def _run_model(self, model: CanvasModel) -> TrainingResult:
         model = replace(model, baselines=()) if self.request.is_trial else model
         model = with_fixed_split(model, self.platform.lake())
-        return replace(self, model=model)._measured()
+        return replace(self, model=model)._train_and_evaluate()
 
-    def _measured(self) -> TrainingResult:
+    def _train_and_evaluate(self) -> TrainingResult:
         gallery = controlled_gallery(self.platform, self.commands)
         ports = self._ports(gallery)
         model, inputs = self.model, self._inputs(gallery)
         if self.request.is_trial:
             stepper = run_steps(model, inputs, ports, self.request.last or STEPS[-1])
-            return run_result.unregistered(model, stepper, self.request.sample)
+            return run_result.partial_result(model, stepper, self.request.sample)
         if self.request.search is not None:
-            model = searched(
+            model = tune_model(
                 self.request.search,
                 model,
                 self.platform.home,
@@ -219,27 +224,27 @@ class Run:
                 self.cluster,
             )
         digest = run_result.inputs_digest(model, inputs)
-        if self.request.if_new and (same := run_result.version_from(self.platform, digest)):
-            return run_result.nothing_new(model.family, same, self.request.run_id)
+        if self.request.if_new and (same := run_result.version_with_inputs(self.platform, digest)):
+            return run_result.unchanged_result(model.family, same, self.request.run_id)
         data_remarks = self._data_remarks(inputs)
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
         replaced = aliases_of(gallery.history(model.family)).get(CHAMPION)
-        promoted = self._promoted(result, gallery)
+        promoted = self._promote_if_requested(result, gallery)
         # Another version may have become champion while this one was trained.
         if promoted and replaced is not None and replaced not in inputs.parents:
             warning = replacement_warning(result.version, gallery.get(model.family, replaced))
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
-        offline = not_online(self.platform.online(), inputs.plans[self.model.service])
-        return run_result.registered(result, self.request.run_id, promoted, offline, digest)
+        offline = unmaterialized_views(self.platform.online(), inputs.plans[self.model.service])
+        return run_result.registered_result(result, self.request.run_id, promoted, offline, digest)
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
         """Remarks on the joined features, and on the stored rows behind them."""
         if self.model.spine.served or self.recorded_inputs is not None:
             return []
-        frame = frame_of(self.model.service, inputs.frames, inputs.plans)
+        frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
         joined, snapshots = load_training_set(folder), frame.record["snapshots"]
@@ -259,7 +264,7 @@ class Run:
         table, columns = self.model.spine.table, spine_columns(self.model, [plan])
         if isinstance(table, str) or table.at is None:
             return missing_spine_history(self.model.spine.place, columns, self.platform.lake())
-        external = open_outside(table)
+        external = open_external(table)
         values = [name for name in columns if name in table.columns and name != table.event_time]
         return column_period_remarks(external, external.latest(), values)
 
@@ -272,16 +277,16 @@ class Run:
 
     def _ports(self, gallery: Gallery) -> RunPorts:
         connect_ray = partial(connect, self.cluster) if self.cluster else None
-        trainer: Trainer = LateTrainer(partial(trainer_of, self.platform, self.model, self.cluster))
+        trainer: Trainer = LazyTrainer(partial(trainer_of, self.platform, self.model, self.cluster))
         return RunPorts(
             gallery,
             self.platform.artifacts(),
             trainer,
             self.platform.clock,
             self._report,
-            baseline_trainer=LateTrainer(partial(near_trainer, self.model)),
+            baseline_trainer=LazyTrainer(partial(in_process_trainer, self.model)),
             commit=partial(run_folder.commit, self.folder),
-            elsewhere=ApartSteps(self.platform.home.root, self.file, connect_ray).run,
+            elsewhere=IsolatedStepRunner(self.platform.home.root, self.file, connect_ray).run,
         )
 
     def _inputs(self, gallery: Gallery) -> RunInputs:
@@ -290,10 +295,10 @@ class Run:
         version: ModelVersion | None = None
         recorded: dict[str, float | None] = {}
         with suppress(NotFound), self.platform.catalog() as catalog:
-            version = in_production(catalog, gallery, self.model.family)
+            version = production_version(catalog, gallery, self.model.family)
         if version is not None:
             champion = load_package(self.platform.artifacts().path(version.digest), version.digest)
-            learned = learned_rows(version, self.platform.home.training_sets)
+            learned = load_seen_rows(version, self.platform.home.training_sets)
             recorded = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
@@ -323,12 +328,12 @@ class Run:
     def _with_label(self, inputs: RunInputs, champion: ModelVersion | None) -> RunInputs:
         """Adds the label's definition, and how it differs from the champion's."""
         definition = ", ".join(
-            f"{name}={written(label)}" if name else written(label)
+            f"{name}={format_feature(label)}" if name else format_feature(label)
             for name, label in self.model.spine.labels().items()
         )
         if champion is None or self.request.is_trial:
             return replace(inputs, label=definition)
-        frame = frame_of(self.model.service, inputs.frames, inputs.plans)
+        frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
         change = label_change(
             Label(champion.target, champion.lineage.training_set),
             Label(definition, str(frame.record.get("id", ""))),
@@ -344,7 +349,7 @@ class Run:
         project = Project(self.file, import_folders(self.file))
         return Caching(StepCache(self.platform.home.steps, max_bytes), project, self.request.first)
 
-    def _promoted(self, result: RunResult, gallery: Gallery) -> bool:
+    def _promote_if_requested(self, result: RunResult, gallery: Gallery) -> bool:
         if not self.request.promote or not isinstance(result.decision, Promote):
             return False
         family, number = result.version.family, result.version.version

@@ -22,14 +22,14 @@ _POLL_SECONDS = 0.25
 
 
 @contextmanager
-def at_work(folder: Path) -> Iterator[None]:
+def hold_run_lock(folder: Path) -> Iterator[None]:
     """Marks the run as active until the block or the process exits."""
     with (folder / _LOCK).open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
-def is_at_work(folder: Path) -> bool:
+def is_run_active(folder: Path) -> bool:
     """Whether the run's process is alive."""
     try:
         with (folder / _LOCK).open() as file:
@@ -43,10 +43,10 @@ def is_at_work(folder: Path) -> bool:
 
 def has_exited(folder: Path) -> bool:
     """Returns whether the run's process started and has since exited."""
-    return (folder / _LOCK).exists() and not is_at_work(folder)
+    return (folder / _LOCK).exists() and not is_run_active(folder)
 
 
-def last_sign(folder: Path) -> int:
+def last_activity(folder: Path) -> int:
     """Returns when the run's folder was last modified (UTC µs), or 0 if it is missing."""
     try:
         return folder.stat().st_mtime_ns // 1_000
@@ -87,7 +87,7 @@ def commit(folder: Path) -> None:
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
     if by := settle(folder):
-        raise _cancelled(folder, by)
+        raise _cancellation_error(folder, by)
 
 
 @contextmanager
@@ -108,7 +108,7 @@ def cancellable(folder: Path) -> Iterator[None]:
         if callable(ctrl_c) and ctrl_c is not handlers[signal.SIGINT]:
             with suppress(SystemExit):
                 ctrl_c(number, frame)
-        raise _cancelled(folder, cancelled_by(folder))
+        raise _cancellation_error(folder, cancelled_by(folder))
 
     signal.signal(signal.SIGUSR1, interrupt)
     watcher = threading.Thread(target=_watch, args=(folder, stop), daemon=True)
@@ -125,7 +125,7 @@ def cancellable(folder: Path) -> Iterator[None]:
 def interruption(folder: Path, error: BaseException) -> BaseException | None:
     """The interruption that an error came from: Cancelled or KeyboardInterrupt, if any."""
     if by := cancelled_by(folder):
-        return _cancelled(folder, by)
+        return _cancellation_error(folder, by)
     return KeyboardInterrupt() if is_interrupt(error) else None
 
 
@@ -156,5 +156,5 @@ def _watch(folder: Path, stop: threading.Event) -> None:
             return
 
 
-def _cancelled(folder: Path, by: str) -> Cancelled:
+def _cancellation_error(folder: Path, by: str) -> Cancelled:
     return Cancelled(f"the run {folder.name} was cancelled by {by}; it registered no version")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.project_lookup import families_in, home_of
+from tondo.app.operations.project_lookup import projects_by_family, resource_project
 
 
 def allocate_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
@@ -16,11 +16,11 @@ def allocate_run_id(platform: Platform, who: Identity, family: str, requested: s
     """
     if not requested:
         return ""
-    families = families_in(platform)
+    families = projects_by_family(platform)
     projects = {home for name, home in families.items() if f"{requested}-".startswith(f"{name}-")}
     with platform.catalog() as catalog:
         if (run := catalog.find("Run", requested)) is not None:
-            projects.add(home_of(run.resource, families))
+            projects.add(resource_project(run.resource, families))
         is_foreign = not all(who.may(Role.DEVELOPER, project) for project in projects)
         run_id = f"{family}-{requested}" if is_foreign else requested
         if catalog.find("Run", run_id) is not None:

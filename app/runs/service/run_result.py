@@ -11,14 +11,14 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.results import TrainingDetails, TrainingResult
 from tondo.features.definitions.serial import canonical
-from tondo.training.caching.keys import definition_data, frame_digest, seen_by
+from tondo.training.caching.keys import definition_data, frame_digest, model_for_step
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.promotion import Hold, Promote
 from tondo.training.run import RunInputs, RunResult
 from tondo.training.stepping import Stepper
 
 
-def registered(
+def registered_result(
     result: RunResult, run_id: str, promoted: bool, to_materialize: list[str], inputs: str
 ) -> TrainingResult:
     """The result of a run that registered a version; ``inputs`` is its ``inputs_digest``."""
@@ -56,7 +56,7 @@ def registered(
     }
 
 
-def unregistered(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
+def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
     """Builds the result of a partial or sampled run, with metrics if ``evaluate`` ran."""
     why = f"tried on a sample of {sample}" if sample else f"stopped after {stepper.done[-1].name}"
     evaluation = stepper.outputs.get("evaluate")
@@ -97,7 +97,7 @@ def _code(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     """Fingerprints the model's definition and step code, falling back to its whole folder."""
     if inputs.caching is not None:
         try:
-            definition = definition_data(seen_by("evaluate", model, ()))
+            definition = definition_data(model_for_step("evaluate", model, ()))
             code = (inputs.caching.project.code(model, step).digest for step in STEPS)
             return [definition, *code]
         except BadInput:  # a value that cannot be compared
@@ -105,14 +105,14 @@ def _code(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     return [model.family, model.settings(), inputs.code.digest]
 
 
-def version_from(platform: Platform, digest: str) -> int | None:
+def version_with_inputs(platform: Platform, digest: str) -> int | None:
     """Returns the version that was trained from inputs with this digest, if any."""
     with platform.catalog() as catalog:
         details = [run.status.detail for run in catalog.in_phase("Run", SUCCEEDED)]
     return next((each["version"] for each in details if each.get("inputs") == digest), None)
 
 
-def nothing_new(family: str, version: int, run_id: str) -> TrainingResult:
+def unchanged_result(family: str, version: int, run_id: str) -> TrainingResult:
     """Builds the result of a run that was skipped because its inputs are unchanged."""
     why = f"nothing new: version {version} has the same data, code and parameters"
     return {

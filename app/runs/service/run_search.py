@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from tondo.app.errors import BadInput
 from tondo.app.runs.results import ListedRun, RunComparison, RunDetails
-from tondo.app.times import read_moment
+from tondo.app.times import parse_time
 from tondo.features.values.naming import did_you_mean
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 
 _GROUPS: Final = ("metrics", "parameters")
 _TIME = "began"
@@ -24,7 +24,7 @@ _OPERATORS: Mapping[str, Callable[[Any, Any], bool]] = {
     ">": operator.gt,
     ">=": operator.ge,
 }
-_COMPARED = (
+_COMPARED_FIELDS = (
     *("model", "parameters", "code", "data", "features", "environment", "metrics"),
     *("cpuSeconds", "gpuSeconds", "cost"),
 )
@@ -39,7 +39,7 @@ def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedR
     for text in conditions:
         name, op, value = read_condition(text)
         _check_name(runs, name)
-        selected = [run for run in selected if _holds(name, value_of(run, name), op, value)]
+        selected = [run for run in selected if _matches(name, value_of(run, name), op, value)]
     return selected
 
 
@@ -57,8 +57,8 @@ def sort(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """Sorts runs by a field, best metric first. Runs without the field come last."""
     _check_name(runs, name)
     valued = [run for run in runs if value_of(run, name) is not None]
-    keys = _alike(name, *(value_of(run, name) for run in valued))
-    order = sorted(range(len(valued)), key=keys.__getitem__, reverse=name in RISING)
+    keys = _to_comparable(name, *(value_of(run, name) for run in valued))
+    order = sorted(range(len(valued)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER)
     others = [run for run in runs if value_of(run, name) is None]
     return [*(valued[index] for index in order), *others]
 
@@ -71,9 +71,9 @@ def value_of(run: Mapping[str, Any], name: str) -> Any:
 
 def compare(runs: Sequence[RunDetails]) -> RunComparison:
     """Splits the runs' fields into differing and equal values."""
-    facts = [dict(_flat({name: run.get(name) for name in _COMPARED})) for run in runs]
+    facts = [dict(_flatten({name: run.get(name) for name in _COMPARED_FIELDS})) for run in runs]
     all_names = dict.fromkeys(name for each in facts for name in each)
-    names = sorted(all_names, key=lambda name: _COMPARED.index(name.partition(".")[0]))
+    names = sorted(all_names, key=lambda name: _COMPARED_FIELDS.index(name.partition(".")[0]))
     values = {name: [each.get(name) for each in facts] for name in names}
     return {
         "runs": [run["run"] for run in runs],
@@ -82,10 +82,10 @@ def compare(runs: Sequence[RunDetails]) -> RunComparison:
     }
 
 
-def _flat(data: Mapping[str, Any], prefix: str = "") -> Iterable[tuple[str, Any]]:
+def _flatten(data: Mapping[str, Any], prefix: str = "") -> Iterable[tuple[str, Any]]:
     for name, value in data.items():
         if isinstance(value, Mapping):
-            yield from _flat(value, f"{prefix}{name}.")
+            yield from _flatten(value, f"{prefix}{name}.")
         else:
             yield f"{prefix}{name}", value
 
@@ -100,18 +100,18 @@ def _check_name(runs: Sequence[ListedRun], name: str) -> None:
         raise BadInput(f"no run has {name!r}", did_you_mean(name, names - set(_GROUPS), "names"))
 
 
-def _holds(name: str, value: Any, op: str, text: str) -> bool:
+def _matches(name: str, value: Any, op: str, text: str) -> bool:
     if value is None:
         return False
     if op == "~":
         return text.lower() in str(value).lower()
-    return _OPERATORS[op](*_alike(name, value, text))
+    return _OPERATORS[op](*_to_comparable(name, value, text))
 
 
-def _alike(name: str, *values: Any) -> list[Any]:
+def _to_comparable(name: str, *values: Any) -> list[Any]:
     """Converts values to one comparable type: time, number or string."""
     if name == _TIME:
-        return [read_moment(value) for value in values]
+        return [parse_time(value) for value in values]
     try:
         return [float(value) for value in values]
     except (TypeError, ValueError):

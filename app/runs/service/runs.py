@@ -12,7 +12,7 @@ from typing import Any
 
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.model_versions import main_metrics
-from tondo.app.catalog.resources import Resource, Status, Stored
+from tondo.app.catalog.resources import Resource, Status, StoredResource
 from tondo.app.catalog.run_status import (
     CANCELLED,
     FAILED,
@@ -20,7 +20,7 @@ from tondo.app.catalog.run_status import (
     OPEN,
     SUCCEEDED,
     UNCHANGED,
-    ended,
+    final_status,
     message_of,
 )
 from tondo.app.catalog.store import Catalog
@@ -37,13 +37,13 @@ from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, 
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
-from tondo.app.runs.service.run_folder import cancelled_by, is_at_work, last_sign, settle
-from tondo.app.times import written
+from tondo.app.runs.service.run_folder import cancelled_by, is_run_active, last_activity, settle
+from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.training.gallery import Gallery, ModelVersion
 
-_PATIENCE_S, _POLL_S = 60.0, 0.25
-_AT_ONCE = 100
+_CANCEL_TIMEOUT_S, _POLL_S = 60.0, 0.25
+_PAGE_SIZE = 100
 
 
 def runs(
@@ -61,15 +61,15 @@ def runs(
         ]
 
 
-def _newest(catalog: Catalog) -> Iterator[Stored]:
+def _newest(catalog: Catalog) -> Iterator[StoredResource]:
     """Yields runs newest first, reading in pages because callers usually need only a few."""
     offset = 0
-    while runs := catalog.newest("Run", _AT_ONCE, offset):
+    while runs := catalog.newest("Run", _PAGE_SIZE, offset):
         yield from runs
         offset += len(runs)
 
 
-def describe(platform: Platform, run: Stored) -> RunDetails:
+def describe(platform: Platform, run: StoredResource) -> RunDetails:
     """Returns the details of a run and its model version."""
     with platform.gallery() as gallery:
         version = _version_of(gallery, run)
@@ -83,10 +83,10 @@ def describe(platform: Platform, run: Stored) -> RunDetails:
     elif run.status.phase in (SUCCEEDED, UNCHANGED):
         with suppress(FileNotFoundError):  # it is from another machine
             outputs["result"] = training_result(folder)
-        from tondo.training.tuning.trial import found_trials  # which loads NumPy
+        from tondo.training.tuning.trial import read_trials  # which loads NumPy
 
         with suppress(FileNotFoundError):  # only searches have trials
-            outputs["search"] = found_trials(folder)
+            outputs["search"] = read_trials(folder)
     if version is not None:
         lineage = version.lineage
         outputs |= {
@@ -110,33 +110,33 @@ def training_result(folder: Path) -> TrainingResult:
     return result
 
 
-def find_run(platform: Platform, text: str) -> Stored:
+def find_run(platform: Platform, text: str) -> StoredResource:
     """The current state of the run that ``stored_run`` finds. Raises NotFound."""
     return current_state(platform, stored_run(platform, text))
 
 
-def current_state(platform: Platform, run: Stored) -> Stored:
+def current_state(platform: Platform, run: StoredResource) -> StoredResource:
     """Returns the run, marked as failed if its process died while the platform was down.
 
     While the platform is up, its control plane finds such runs and records what became of them.
     """
     if run.resource.kind != "Run" or run.status.phase not in OPEN:
         return run
-    if platform.cluster() is not None or is_at_work(platform.home.training / run.resource.name):
+    if platform.cluster() is not None or is_run_active(platform.home.training / run.resource.name):
         return run
-    return without_process(platform.home, platform.settings, run)
+    return close_lost_run(platform.home, platform.settings, run)
 
 
-def without_process(home: Home, settings: Settings, run: Stored) -> Stored:
+def close_lost_run(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
     """Marks a run whose process died as failed, or as canceled if that was requested."""
     folder = home.training / run.resource.name
     by = cancelled_by(folder)
     phase, message = (CANCELLED, f"cancelled by {by}") if by else (FAILED, LOST)
-    at = max(run.created_at, last_sign(folder))
+    at = max(run.created_at, last_activity(folder))
     time = saved_usage(folder / USAGE_FILE)
     costs: Mapping[str, object]
     costs = {} if time is None else run_costs(time, settings.training)
-    return replace(run, status=ended(run, phase, message, at, **costs))
+    return replace(run, status=final_status(run, phase, message, at, **costs))
 
 
 def cancel(platform: Platform, name: str) -> ListedRun | RunState:
@@ -146,8 +146,8 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     """
     folder, cluster = platform.home.training / name, platform.cluster()
     by = settle(folder, whoami())
-    deadline = time.monotonic() + _PATIENCE_S
-    while is_at_work(folder) and time.monotonic() < deadline:
+    deadline = time.monotonic() + _CANCEL_TIMEOUT_S
+    while is_run_active(folder) and time.monotonic() < deadline:
         time.sleep(_POLL_S)
     if by and cluster is not None:
         ray_jobs.stop(cluster, job_of(name))
@@ -156,8 +156,8 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
             run = current_state(platform, catalog.get("Run", name))
     except NotFound:  # it was cancelled before its process could record that it began
         return {"run": name, "phase": CANCELLED, "message": f"cancelled by {by}"}
-    if run.status.phase in OPEN and not is_at_work(folder):
-        run = without_process(platform.home, platform.settings, run)
+    if run.status.phase in OPEN and not is_run_active(folder):
+        run = close_lost_run(platform.home, platform.settings, run)
         with control(platform, "tondo runs cancel") as commands:
             record_run(commands, name, run.resource.spec, run.status)
     return _row(run)
@@ -171,7 +171,7 @@ def record_run(
     commands.ask("record_run", args)
 
 
-def _version_of(gallery: Gallery, run: Stored) -> ModelVersion | None:
+def _version_of(gallery: Gallery, run: StoredResource) -> ModelVersion | None:
     """Returns the version that a run registered, if any."""
     number = run.status.detail.get("version")
     try:
@@ -180,7 +180,7 @@ def _version_of(gallery: Gallery, run: Stored) -> ModelVersion | None:
         return None
 
 
-def _row(run: Stored, version: ModelVersion | None = None) -> ListedRun:
+def _row(run: StoredResource, version: ModelVersion | None = None) -> ListedRun:
     spec, detail = run.resource.spec, {**_from_version(version), **run.status.detail}
     is_finished, started_at = run.status.phase not in OPEN, detail.get("began", run.created_at)
     return {
@@ -190,7 +190,7 @@ def _row(run: Stored, version: ModelVersion | None = None) -> ListedRun:
         "message": message_of(run),
         "by": detail.get("by", ""),
         "why": spec.get("why", ""),
-        "began": written(started_at),
+        "began": format_time(started_at),
         "seconds": (detail["at"] - started_at) // SECOND if is_finished else None,
         "cpuSeconds": detail.get("cpuSeconds"),
         "gpuSeconds": detail.get("gpuSeconds"),

@@ -8,21 +8,22 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput
 from tondo.app.installation.current_project import project_here
 from tondo.app.installation.settings import Settings
-from tondo.app.operations.permissions import ANY_PROJECT, forbidden, refuse_without
+from tondo.app.operations.permissions import ANY_PROJECT, forbidden, require_role
 from tondo.app.projects.service.sending import unpack
 from tondo.serving.errors import Forbidden
 
 
-def project_in(
+def unpack_project(
     settings: Settings, who: Identity, code: str, folder: Path, project: str, instead: str = ""
 ) -> Path:
     """Returns ``code`` if it is a directory; otherwise unpacks it and returns ``folder``.
 
-    Raises Forbidden as ``refuse_code`` does, and BadInput for the code of another project.
+    Raises Forbidden as ``authorize_code_upload`` does, and BadInput for the code of another
+    project.
     """
     if Path(code).is_dir():  # it is on this machine
         return Path(code)
-    refuse_code(settings, who, project, instead)
+    authorize_code_upload(settings, who, project, instead)
     unpack(Path(code), folder, project)
     actual = project_here(folder)
     if project not in ("", EVERYWHERE) and actual != project:  # names would resolve wrongly
@@ -31,7 +32,9 @@ def project_in(
     return folder
 
 
-def refuse_code(settings: Settings, who: Identity, project: str | None, instead: str = "") -> None:
+def authorize_code_upload(
+    settings: Settings, who: Identity, project: str | None, instead: str = ""
+) -> None:
     """Raises Forbidden unless the caller may send code for a project; with None, for any project.
 
     ``instead`` is a hint that offers an alternative to uploading code.
@@ -47,7 +50,7 @@ def refuse_code(settings: Settings, who: Identity, project: str | None, instead:
     if project is None and not who.may_somewhere(Role.DEVELOPER):
         raise forbidden(who, role, ANY_PROJECT)
     if project is not None and not who.may(Role.DEVELOPER, project):
-        refuse_without(who, role, project)
+        require_role(who, role, project)
     where = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"
     what = (
         f"this sends code to the platform, and {who.name} needs the owner role in {where} for that"

@@ -15,10 +15,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.served_log import (
-    ANSWERED,
+    NOT_SHADOW,
     Version,
-    answered_by,
-    plan_behind,
+    filter_by_versions,
+    load_version_plan,
     request_ids,
 )
 from tondo.app.errors import BadInput
@@ -56,7 +56,7 @@ def served_frame(
     snapshot = rows.latest()
     spine = read_spine(model, rows, snapshot, plans, sources)
     tables, logged = logged_features(lake, plan, versions)
-    joined = None if logged is None else _joined(spine, model.spine.served, logged)
+    joined = None if logged is None else _join_log(spine, model.spine.served, logged)
     if joined is None or not joined.num_rows:
         raise BadInput(
             f"no row of {model.spine.place} names a request in the log of service {plan.name!r}",
@@ -78,34 +78,34 @@ def logged_features(
     tables = [name for name in logs if outputs <= set(lake.describe(name).schema.names)]
     if not tables:
         return [], None
-    parts = [_logged(lake, name, plan, versions) for name in tables]
+    parts = [_read_log(lake, name, plan, versions) for name in tables]
     return tables, pa.concat_tables([part for part in parts if part.num_rows] or parts[:1])
 
 
-def versions_that_read(platform: Platform, gallery: Gallery, plan: ServicePlan) -> set[Version]:
+def compatible_versions(platform: Platform, gallery: Gallery, plan: ServicePlan) -> set[Version]:
     """The versions whose features have the same meaning as those of the plan."""
     versions = set()
     for version in gallery.search(having("service", plan.name)):
         if version.service == plan.name:  # searches ignore case
             name = (version.family, version.version)
-            version_plan = plan_behind(platform.artifacts(), gallery, name)
+            version_plan = load_version_plan(platform.artifacts(), gallery, name)
             if version_plan is not None and covers(version_plan, plan):
                 versions.add(name)
     return versions
 
 
-def _logged(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Version]) -> pa.Table:
+def _read_log(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Version]) -> pa.Table:
     """The logged features of every request to these versions, by request id."""
     outputs = [output.column for output in plan.outputs]
     metadata = ["request_id", "row", "family", "version", "at"]
-    where = [ANSWERED, Condition("service", "==", plan.name)]
-    rows = answered_by(lake.scan(name, columns=[*metadata, *outputs], where=where), versions)
+    where = [NOT_SHADOW, Condition("service", "==", plan.name)]
+    rows = filter_by_versions(lake.scan(name, columns=[*metadata, *outputs], where=where), versions)
     served = {SERVED_AT: rows.column("at"), SERVED_BY: rows.column("version")}
     features = {column: rows.column(column) for column in outputs}
     return pa.table({"id": request_ids(rows), **served, **features})
 
 
-def _joined(spine: pa.Table, id_column: str, logged: pa.Table) -> pa.Table:
+def _join_log(spine: pa.Table, id_column: str, logged: pa.Table) -> pa.Table:
     """Joins spine rows to their logged features, in order. A duplicate ID uses its first entry."""
     logged = logged.sort_by(SERVED_AT)
     ids, first = np.unique(logged.column("id").to_numpy(), return_index=True)

@@ -15,12 +15,14 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.package import MatrixColumn, matrix_columns
-from tondo.training.package.file_columns import listed, match_columns
+from tondo.training.package.file_columns import join_names, match_columns
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
 
-def in_signed_order(model: CanvasModel, names: Sequence[str], plan: ServicePlan) -> CanvasModel:
+def with_signature_order(
+    model: CanvasModel, names: Sequence[str], plan: ServicePlan
+) -> CanvasModel:
     """Returns the model with the signature's columns, if the family has all of them."""
     if names:
         with suppress(BadInput):  # a pipeline may drop the others; see checking_signature
@@ -29,7 +31,7 @@ def in_signed_order(model: CanvasModel, names: Sequence[str], plan: ServicePlan)
     return model
 
 
-def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
+def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
     """Wraps the ``train`` step to reject a file whose columns conflict with its signature."""
     if not names or (train := model.train) is None:
         return model
@@ -38,12 +40,12 @@ def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
         fitted = train(context, dataset)
         read = [column.name for column in fitted.columns or dataset.columns]
         # The fitted columns may be converted or renamed, so names are matched with the family's.
-        signed = {*names, *(c.name for name in names for c in _named(name, dataset.inputs))}
+        signed = {*names, *(c.name for name in names for c in _match(name, dataset.inputs))}
         if all(column in signed for column in read):
-            return _noting_order(fitted, names, read, dataset)
+            return _with_order_remark(fitted, names, read, dataset)
         what = (
-            f"the model's signature has {listed(names)}, but it would read the family's "
-            f"{listed(read)} by position"
+            f"the model's signature has {join_names(names)}, but it would read the family's "
+            f"{join_names(read)} by position"
         )
         if any(column in signed for column in read):
             raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
@@ -52,24 +54,25 @@ def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
     return replace(model, train=train_and_check)
 
 
-def _noting_order(
+def _with_order_remark(
     fitted: FittedModel, names: Sequence[str], read: Sequence[str], dataset: Dataset
 ) -> FittedModel:
     """Adds a remark if MLflow swaps the model's columns, which LightGBM does not notice."""
     signed, used = (
-        [column.name for name in each for column in _named(name, dataset.inputs)]
+        [column.name for name in each for column in _match(name, dataset.inputs)]
         for each in (names, read)
     )
     if fitted.framework != "lightgbm" or signed == used or sorted(signed) != sorted(used):
         return fitted
     remark = (
-        f"it gets {listed(read)} by name, as in training; MLflow predicts differently, because it "
-        f"passes {listed(names)} by position"
+        f"it gets {join_names(read)} by name, as in training; MLflow predicts "
+        "differently, because it "
+        f"passes {join_names(names)} by position"
     )
     return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 
 
-def _named(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
+def _match(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
     try:
         return match_columns([name], (), columns)
     except BadInput:

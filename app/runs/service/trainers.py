@@ -12,7 +12,7 @@ import numpy as np
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.request import RunRequest
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
 from tondo.features.language.expressions import col
@@ -27,12 +27,12 @@ from tondo.training.trainers.resumable import local_trainer
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
     from tondo.training.package.intake import FileInputs
-    from tondo.training.package.mlflow import Logged
+    from tondo.training.package.mlflow import MlflowSettings
     from tondo.training.steps import RunContext
     from tondo.training.trainers.given import ImportOptions
 
 
-def near_trainer(model: CanvasModel) -> Trainer:
+def in_process_trainer(model: CanvasModel) -> Trainer:
     """Returns an in-process trainer for the model's framework."""
     device = "cpu"
     if model.resources.gpus and model.framework in ("torch", "text"):
@@ -45,7 +45,7 @@ def near_trainer(model: CanvasModel) -> Trainer:
 def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) -> Trainer:
     """Returns a Ray trainer if a cluster is up, otherwise an in-process trainer."""
     if cluster is None:
-        return near_trainer(model)
+        return in_process_trainer(model)
     from tondo.training.on_ray import RayTrainer
 
     connect(cluster)
@@ -62,8 +62,8 @@ def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) 
     )
 
 
-def importing(
-    model: CanvasModel, request: RunRequest, plan: ServicePlan, logged: Logged
+def with_import_step(
+    model: CanvasModel, request: RunRequest, plan: ServicePlan, logged: MlflowSettings
 ) -> CanvasModel:
     """Returns the model with a ``train`` step that imports the request's file.
 
@@ -92,18 +92,20 @@ def importing(
 def _import(
     file: Path, options: ImportOptions, context: RunContext, dataset: Dataset
 ) -> FittedModel:
-    from tondo.training.spine import not_learnable
+    from tondo.training.spine import invalid_label_error
     from tondo.training.trainers.importing import import_model_file
 
     labels = np.concatenate([split.label for split in dataset.splits().values()])
     if dataset.answer.kind == "probability" and not np.isin(labels, (0, 1)).all():
-        raise not_learnable(context.model, np.unique(labels).tolist())
+        raise invalid_label_error(context.model, np.unique(labels).tolist())
     return import_model_file(file, dataset, options)
 
 
-def noting_unused(model: CanvasModel, family: CanvasModel, plan: ServicePlan) -> CanvasModel:
+def with_unused_column_remark(
+    model: CanvasModel, family: CanvasModel, plan: ServicePlan
+) -> CanvasModel:
     """Wraps the ``train`` step to report the family's columns that the model does not read."""
-    from tondo.training.package.file_columns import listed, unused_columns
+    from tondo.training.package.file_columns import join_names, unused_columns
 
     train = model.train
     assert train is not None
@@ -113,7 +115,7 @@ def noting_unused(model: CanvasModel, family: CanvasModel, plan: ServicePlan) ->
         names = [column.name for column in fitted.columns or dataset.columns]
         unused = unused_columns(names, _readable_columns(family, plan))
         unused = [name for name in unused if name not in family.left_out]
-        remark = f"it does not read the family's {listed(unused)}" if unused else ""
+        remark = f"it does not read the family's {join_names(unused)}" if unused else ""
         return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 
     return replace(model, train=train_and_report)
@@ -158,7 +160,7 @@ def _with_numbers_only(
     Uses all numeric columns, plus numeric lists unless the file was trained without them. Strings
     are excluded because their encoding is internal. ``count`` is the file's input count, or 0.
     """
-    from tondo.training.package.intake import Expected, take_in
+    from tondo.training.package.intake import ImportSpec, ingest_model_file
 
     if model.columns is not None:
         return model
@@ -170,15 +172,15 @@ def _with_numbers_only(
     if len(scalars) in (0, len(columns)) or model.answer_kind not in SINGLE:
         return replace(model, columns=all_columns)
     try:
-        take_in(file, Expected(len(scalars), Answer(model.answer_kind)))
+        ingest_model_file(file, ImportSpec(len(scalars), Answer(model.answer_kind)))
     except DamagedData:
         return replace(model, columns=all_columns)
     return replace(model, columns=scalars)
 
 
-def as_given(model: CanvasModel, file: Path, learned_until: int | None) -> CanvasModel:
+def with_import_metadata(model: CanvasModel, file: Path, learned_until: int | None) -> CanvasModel:
     """Returns the model with import metadata as its parameters, and no baselines."""
     parameters = {"objective": model.objective, IMPORTED: file.name}
     if learned_until is not None:
-        parameters[UNTIL] = written(learned_until)
+        parameters[UNTIL] = format_time(learned_until)
     return replace(model, parameters=parameters, baselines=())

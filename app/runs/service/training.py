@@ -34,45 +34,50 @@ from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.training_settings import read_settings
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
-from tondo.app.runs.service.model_files import latest_sent, model_file, own_model, project_of
+from tondo.app.runs.service.model_files import (
+    latest_uploaded_project,
+    load_project_model,
+    model_file,
+    project_of,
+)
 from tondo.app.runs.service.request import (
     RunRequest,
     Search,
     job_of,
-    keep_request,
-    kept_request,
+    load_run_request,
     new_run_id,
+    save_run_request,
 )
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.runs import record_run, training_result
-from tondo.app.runs.service.trainers import as_given
-from tondo.app.runs.service.training_quota import refuse_over_quota, training_slot
+from tondo.app.runs.service.trainers import with_import_metadata
+from tondo.app.runs.service.training_quota import check_training_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
-from tondo.features.system.progress import Advance
+from tondo.features.system.progress import ProgressCallback
 from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
 
-_MOST_ROWS_HERE = 1_000_000
+_MAX_LOCAL_ROWS = 1_000_000
 _TRIALS, _RESULT = "search/trials.jsonl", "result.json"
-_JOB = "tondo.app.runs.commands.training_job"
+_JOB_MODULE = "tondo.app.runs.commands.training_job"
 """The entry point of training jobs, whose logs match the output of ``tondo train``."""
 
 
-def submit(platform: Platform, request: RunRequest, advance: Advance) -> TrainingResult:
+def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -> TrainingResult:
     """Runs the training as a Ray job and waits for it. Raises the job's error if it fails.
 
     Cancels the run if this process is interrupted.
     """
     request = replace(request, run_id=request.run_id or new_run_id(request.family))
     try:
-        start(platform, located(platform, request))
+        start(platform, resolve_project(platform, request))
         return follow(platform, request.run_id, advance)
     except KeyboardInterrupt:
         run_folder.settle(platform.home.training / request.run_id, whoami())
         raise
 
 
-def located(platform: Platform, request: RunRequest) -> RunRequest:
+def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
     """Returns the request with the model's project filled in. Raises NotFound."""
     if (sent := _sent_project(platform, request)) is not None:
         return replace(request, project=sent)  # without running its code in this process
@@ -83,7 +88,7 @@ def located(platform: Platform, request: RunRequest) -> RunRequest:
 def _sent_project(platform: Platform, request: RunRequest) -> Path | None:
     """Returns the uploaded project, unless local code exists. Uploads run only in jobs."""
     is_here = request.project is not None or model_files(Path.cwd())
-    return None if is_here else latest_sent(platform, request.family)
+    return None if is_here else latest_uploaded_project(platform, request.family)
 
 
 def start(platform: Platform, request: RunRequest) -> None:
@@ -99,9 +104,11 @@ def start(platform: Platform, request: RunRequest) -> None:
     metadata |= {ray_jobs.PARENT: parent} if (parent := current_job()) else {}
     variables = _identity_variables(platform, request)
     with admission_lock(platform.home):
-        refuse_over_quota(platform, request.family, request.run_id)
-        keep_request(folder, replace(request, by=request.by or whoami()))
-        ray_jobs.submit(cluster, job, [str(folder)], metadata, module=_JOB, variables=variables)
+        check_training_quota(platform, request.family, request.run_id)
+        save_run_request(folder, replace(request, by=request.by or whoami()))
+        ray_jobs.submit(
+            cluster, job, [str(folder)], metadata, module=_JOB_MODULE, variables=variables
+        )
     _record_pending(platform, request)
 
 
@@ -129,41 +136,41 @@ def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, st
     return variables_for(submitter and replace(submitter, job=job_of(request.run_id)))
 
 
-def why_here(platform: Platform, request: RunRequest) -> str:
+def local_training_reason(platform: Platform, request: RunRequest) -> str:
     """Returns the reason to train in this process, which avoids a Ray job's startup time.
 
     Returns "" to use a job: for large data, or if the model requests workers or other resources.
     """
     if _sent_project(platform, request) is not None:
         return ""
-    model = own_model(platform, model_file(platform, request.family, request.project))
+    model = load_project_model(platform, model_file(platform, request.family, request.project))
     if platform.cluster() is None:
         return "the platform is down"
     rows = sum(size.rows for size in platform.table_sizes().values())
-    if rows > _MOST_ROWS_HERE or model.resources != Resources() or model.step_resources:
+    if rows > _MAX_LOCAL_ROWS or model.resources != Resources() or model.step_resources:
         return ""
     return f"the lake has only {rows:,} rows"
 
 
-def begin(platform: Platform, request: RunRequest) -> None:
+def start_or_run_locally(platform: Platform, request: RunRequest) -> None:
     """Starts a run in the background, or trains in this process if the platform is down."""
     if platform.cluster() is None:
         run_here(platform, request, lambda step, done, total: None)
     else:
-        start(platform, located(platform, request))
+        start(platform, resolve_project(platform, request))
 
 
-def begin_once(platform: Platform, request: RunRequest) -> None:
+def start_once(platform: Platform, request: RunRequest) -> None:
     """Submits a run as a Ray job, unless that job is already active."""
     cluster, job = platform.cluster(), job_of(request.run_id)
     if cluster is not None:
         if job in ray_jobs.open_jobs(cluster):
             return
-        ray_jobs.forget(cluster, job)  # Ray rejects the name of a finished job
-    start(platform, located(platform, request))
+        ray_jobs.delete_job(cluster, job)  # Ray rejects the name of a finished job
+    start(platform, resolve_project(platform, request))
 
 
-def follow(platform: Platform, run_id: str, advance: Advance) -> TrainingResult:
+def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> TrainingResult:
     """Waits for a run that is a Ray job, and returns its result. Raises its error if it fails."""
     cluster = platform.cluster()
     if cluster is None:
@@ -183,12 +190,12 @@ def follow(platform: Platform, run_id: str, advance: Advance) -> TrainingResult:
     return training_result(folder)
 
 
-def run_here(platform: Platform, request: RunRequest, advance: Advance) -> TrainingResult:
+def run_here(platform: Platform, request: RunRequest, advance: ProgressCallback) -> TrainingResult:
     """Runs the training from this process; only jobs and imports use the cluster."""
     try:
         file = model_file(platform, request.family, request.project)
         code = code_state(file.parent)
-        model = own_model(platform, file).with_settings(read_settings(request.settings))
+        model = load_project_model(platform, file).with_settings(read_settings(request.settings))
     except TondoError as error:
         if in_ray_job() and request.run_id:  # otherwise only the job log has the error
             write_error(platform.home.training / request.run_id, error)
@@ -197,7 +204,11 @@ def run_here(platform: Platform, request: RunRequest, advance: Advance) -> Train
             with control(platform, f"tondo train {request.family}") as commands:
                 record_run(commands, request.run_id, request.spec(current_job()), status)
         raise
-    model = model if request.file is None else as_given(model, request.file, request.learned_until)
+    model = (
+        model
+        if request.file is None
+        else with_import_metadata(model, request.file, request.learned_until)
+    )
     request = replace(request, run_id=request.run_id or new_run_id(request.family))
     folder = platform.home.training / request.run_id
     cluster = platform.cluster() if in_ray_job() or request.file else None
@@ -210,13 +221,13 @@ def run_here(platform: Platform, request: RunRequest, advance: Advance) -> Train
         training_slot(platform, model.family, request.run_id),
         control(platform, f"tondo train {request.family}") as commands,
     ):
-        keep_request(folder, request)
+        save_run_request(folder, request)
         run = Run(platform, request, model, file, cluster, commands, advance, code)
-        with run_folder.at_work(folder):
+        with run_folder.hold_run_lock(folder):
             return run.recorded()
 
 
-def resumed_search(platform: Platform, request: RunRequest) -> RunRequest:
+def resume_search(platform: Platform, request: RunRequest) -> RunRequest:
     """Reopens the family's last interrupted search and returns its original request.
 
     Raises NotFound if no search was interrupted, Conflict if it is still running, and BadInput if
@@ -234,12 +245,12 @@ def resumed_search(platform: Platform, request: RunRequest) -> RunRequest:
             f"no search for {request.family} was interrupted",
             "Remove --resume to start a new search.",
         )
-    if run_folder.is_at_work(folder):
+    if run_folder.is_run_active(folder):
         raise Conflict(
             f"{folder.name} is still running", f"Follow it: tondo runs follow {folder.name}"
         )
     cluster = platform.cluster()
     if cluster is not None:
-        ray_jobs.forget(cluster, job_of(folder.name))
+        ray_jobs.delete_job(cluster, job_of(folder.name))
     run_folder.reopen(folder)
-    return kept_request(folder)
+    return load_run_request(folder)

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
-from tondo.app.catalog.resources import Resource, Status, Stored
+from tondo.app.catalog.resources import Resource, Status, StoredResource
 from tondo.app.catalog.run_status import OPEN, PENDING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Catalog
@@ -18,16 +18,23 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.installation.settings import Settings
-from tondo.app.quotas.policy.usage import WINDOW, Used, deployments_of, quotas_of, spent, used
-from tondo.app.quotas.service.data_usage import usage_under
+from tondo.app.quotas.policy.usage import (
+    WINDOW,
+    TrainingUsage,
+    deployments_of,
+    exhausted_quota_reason,
+    quotas_of,
+    training_usage,
+)
+from tondo.app.quotas.service.data_usage import data_usage_by_project
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import family_of, job_of
 from tondo.app.runs.service.run_folder import has_exited
-from tondo.app.runs.service.training_slots import Slot, admission_lock, held_slots, holding
+from tondo.app.runs.service.training_slots import Slot, admission_lock, held_slots, hold_slot
 from tondo.features.durations import HOUR, SECOND
 
-_Known = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, Used]]
+_QuotaSnapshot = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, TrainingUsage]]
 """The training quotas, each model family's project, and each project's usage."""
 
 
@@ -42,7 +49,7 @@ class TrainingQuotas:
     platform: Platform
     run: str = ""
     job: str = ""
-    _known: _Known | None = None
+    _known: _QuotaSnapshot | None = None
 
     def renew(self) -> None:
         """Clears the cached usage. Call this after starting a run."""
@@ -50,36 +57,40 @@ class TrainingQuotas:
 
     def over(self, family: str) -> str:
         """Returns the reason a family's next run must wait, or "" if it can start."""
-        return self.over_in(self._now()[1].get(family, ""))
+        return self.over_in(self._snapshot()[1].get(family, ""))
 
     def over_in(self, project: str) -> str:
         """Returns the reason a project's next run must wait, or "" if it can start."""
-        quotas, _, usage = self._now()
-        return spent(quotas_of(quotas, project), project, usage[project])
+        quotas, _, usage = self._snapshot()
+        return exhausted_quota_reason(quotas_of(quotas, project), project, usage[project])
 
-    def _now(self) -> _Known:
+    def _snapshot(self) -> _QuotaSnapshot:
         if self._known is None:
-            self._known = self._look()
+            self._known = self._load()
         return self._known
 
-    def _look(self) -> _Known:
+    def _load(self) -> _QuotaSnapshot:
         with self.platform.catalog() as catalog:
             quotas = [stored.resource for stored in catalog.list("Quota")]
             specs = [QuotaSpec.model_validate(quota.spec) for quota in quotas]
             limits = [each for s in specs for each in (s.trainings, s.cpu_hours, s.gpu_hours)]
             if all(limit is None for limit in limits):
-                return (), {}, defaultdict(Used)
-            homes = _homes(catalog)
-            return quotas, homes, _used(self.platform, catalog, homes, self.run, self.job)
+                return (), {}, defaultdict(TrainingUsage)
+            homes = _projects_by_family(catalog)
+            return (
+                quotas,
+                homes,
+                _usage_by_project(self.platform, catalog, homes, self.run, self.job),
+            )
 
 
-def refuse_over_quota(platform: Platform, family: str, run: str) -> None:
+def check_training_quota(platform: Platform, family: str, run: str) -> None:
     """Raises Conflict if starting this run would exceed its project's quota."""
     _refuse(TrainingQuotas(platform, run, current_job()).over(family))
 
 
 @contextmanager
-def admitting_job(platform: Platform, project: str, parent: str = "") -> Iterator[None]:
+def job_admission(platform: Platform, project: str, parent: str = "") -> Iterator[None]:
     """Guards the submission of a user job, which counts as a run. Raises Conflict.
 
     ``parent`` is the submitting job, whose quota slot the new job shares.
@@ -95,8 +106,8 @@ def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
     with ExitStack() as stack:
         if current_job() != job_of(run):  # else it was admitted with its job
             with admission_lock(platform.home):
-                refuse_over_quota(platform, family, run)
-                stack.enter_context(holding(platform.home, Slot(run, family, current_job())))
+                check_training_quota(platform, family, run)
+                stack.enter_context(hold_slot(platform.home, Slot(run, family, current_job())))
         yield
 
 
@@ -107,12 +118,12 @@ def _refuse(why: str) -> None:
         )
 
 
-def with_usage(platform: Platform, quota: Stored) -> Stored:
+def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
     """Returns the quota with each project's usage in its status."""
     with platform.catalog() as catalog:
-        usage = _used(platform, catalog, _homes(catalog))
+        usage = _usage_by_project(platform, catalog, _projects_by_family(catalog))
         deployments = deployments_of(stored.resource for stored in catalog.list("Deployment"))
-    data = usage_under(platform, quota.resource)
+    data = data_usage_by_project(platform, quota.resource)
     rows = [
         {"project": project, "deployments": deployments[project], **usage[project].data()}
         | data.get(project, {})
@@ -122,20 +133,20 @@ def with_usage(platform: Platform, quota: Stored) -> Stored:
     return replace(quota, status=Status(quota.generation, detail={"used": rows}))
 
 
-def _homes(catalog: Catalog) -> Mapping[str, str]:
+def _projects_by_family(catalog: Catalog) -> Mapping[str, str]:
     """The project of each model family."""
     return {each.resource.name: each.resource.project for each in catalog.list("ModelFamily")}
 
 
-def _used(
+def _usage_by_project(
     platform: Platform, catalog: Catalog, homes: Mapping[str, str], exclude: str = "", job: str = ""
-) -> Mapping[str, Used]:
+) -> Mapping[str, TrainingUsage]:
     """Returns each project's training usage, excluding a run that ``job`` is about to start.
 
     A user job counts as one run, unless runs or jobs that it started are counted instead.
     """
     now, cluster = platform.clock.now(), platform.cluster()
-    runs, open_runs = defaultdict[str, list[Stored]](list), defaultdict[str, set[str]](set)
+    runs, open_runs = defaultdict[str, list[StoredResource]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
         runs[homes.get(run.resource.spec["model"], "")].append(
             _with_hours(platform.home, platform.settings, run)
@@ -145,15 +156,17 @@ def _used(
         (info.get(ray_jobs.PROJECT, ""), info.get(ray_jobs.PARENT, ""))
         for info in open_jobs.values()
     }
-    for name, family, parent in _open_trainings(platform, catalog, open_jobs):
+    for name, family, parent in _active_runs(platform, catalog, open_jobs):
         open_runs[homes.get(family, "")].add(name)
         busy.add((homes.get(family, ""), parent))
     for id, metadata in open_jobs.items():
         project = metadata.get(ray_jobs.PROJECT, "")
         if project and id != job and (project, id) not in busy:
             open_runs[project].add(f"Job/{id}")
-    usage = defaultdict[str, Used](Used)
-    usage |= {p: used(runs[p], open_runs[p] - {exclude}, now) for p in {*runs, *open_runs}}
+    usage = defaultdict[str, TrainingUsage](TrainingUsage)
+    usage |= {
+        p: training_usage(runs[p], open_runs[p] - {exclude}, now) for p in {*runs, *open_runs}
+    }
     for family, time in unrecorded_usage(platform.home, now - WINDOW):
         before = usage[homes.get(family, "")]
         usage[homes.get(family, "")] = replace(
@@ -164,7 +177,7 @@ def _used(
     return usage
 
 
-def _open_trainings(
+def _active_runs(
     platform: Platform, catalog: Catalog, open_jobs: Mapping[str, Mapping[str, str]]
 ) -> Iterator[Slot]:
     """Yields the active training runs, possibly with duplicates.
@@ -198,7 +211,7 @@ def _has_ended(home: Home, catalog: Catalog, name: str) -> bool:
     return run.status.phase in (SUCCEEDED, UNCHANGED) or not is_search
 
 
-def _with_hours(home: Home, settings: Settings, run: Stored) -> Stored:
+def _with_hours(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
     """The run with the time that it has used so far, if it is running or was killed."""
     if "cpuSeconds" in run.status.detail:
         return run

@@ -13,7 +13,7 @@ from uuid import uuid4
 
 import orjson
 
-from tondo.app.access.keys import locked
+from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.installation.home import Home
 
 _FOLDER = "training-slots"
@@ -29,11 +29,11 @@ class Slot(NamedTuple):
 
 def admission_lock(home: Home) -> AbstractContextManager[None]:
     """Returns the lock that makes checking a quota and claiming a slot atomic."""
-    return locked(home.run / "training-slots.lock")
+    return exclusive_file_lock(home.run / "training-slots.lock")
 
 
 @contextmanager
-def holding(home: Home, slot: Slot) -> Iterator[None]:
+def hold_slot(home: Home, slot: Slot) -> Iterator[None]:
     """Holds a slot until the block ends. It must be entered under the ``admission_lock``."""
     folder = home.run / _FOLDER
     folder.mkdir(parents=True, exist_ok=True)

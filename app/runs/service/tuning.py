@@ -11,25 +11,25 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, connect, quiet_ray
 from tondo.app.installation.home import Home
-from tondo.app.installation.other_nodes import kept_near, without_home
+from tondo.app.installation.other_nodes import nodes_without_home, pin_to_home
 from tondo.app.installation.settings import Settings
 from tondo.app.runs.service.apart_steps import task_options
 from tondo.app.runs.service.request import Search
-from tondo.app.runs.service.trainers import near_trainer
+from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.parameters import check_parameters
 from tondo.training.run import RunInputs, RunPorts
-from tondo.training.tuning.search import Plan, check_plan
-from tondo.training.tuning.space import ends_of, read_space
+from tondo.training.tuning.search import SearchPlan, check_plan
+from tondo.training.tuning.space import boundary_settings, read_space
 
 if TYPE_CHECKING:
     from ray.tune import PlacementGroupFactory
 
 _HOUR_S = 3600
-_WORTH_SPREADING_S = 60.0
+_MIN_DISTRIBUTED_S = 60.0
 """Shorter searches run in one process, because workers take seconds to start."""
-_SAME = (
+_PARAMETER_ALIASES = (
     ("eta", "learning_rate"),
     ("gamma", "min_split_loss"),
     ("lambda", "reg_lambda"),
@@ -47,16 +47,16 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
             "Choose --search tpe or random.",
         )
     check_plan(plan, model)
-    for pair in _SAME:
+    for pair in _PARAMETER_ALIASES:
         for name, other in (pair, pair[::-1]):
             if name in plan.space and other in model.parameters:
                 what = f"{name} is the parameter that {model.family} calls {other}"
                 raise BadInput(what, f"Search it by that name: --set {other}=...")
-    for bounds in ends_of(plan.space):
+    for bounds in boundary_settings(plan.space):
         check_parameters(model.with_settings(bounds))
 
 
-def searched(
+def tune_model(
     search: Search,
     model: CanvasModel,
     home: Home,
@@ -66,27 +66,27 @@ def searched(
     cluster: Cluster | None,
 ) -> CanvasModel:
     """Runs the search and returns the model with the best hyperparameters."""
-    options = task_options(_needed(model))
+    options = task_options(_trial_resources(model))
 
     def workers(seconds: float) -> Workers | None:
         """Returns cluster workers if the search is long or needs a GPU."""
-        if cluster is None or (seconds < _WORTH_SPREADING_S and not options["num_gpus"]):
+        if cluster is None or (seconds < _MIN_DISTRIBUTED_S and not options["num_gpus"]):
             return None
         connect(cluster)
         if search.method == "pbt":  # its trials continue each other's files
-            return Workers(_bundle(kept_near(home, options)))
-        return Workers(_bundle(options), own_disks=bool(without_home(home)))
+            return Workers(_bundle(pin_to_home(home, options)))
+        return Workers(_bundle(options), own_disks=bool(nodes_without_home(home)))
 
-    with _own_ray() if search.method == "pbt" and cluster is None else nullcontext():
+    with _local_ray() if search.method == "pbt" and cluster is None else nullcontext():
         from tondo.training.tuning.choosing import choose
         from tondo.training.tuning.on_ray import Ports, Workers
 
-        search_ports = Ports(near_trainer(model), ports.clock, ports.report, workers)
+        search_ports = Ports(in_process_trainer(model), ports.clock, ports.report, workers)
         return choose(model, inputs, _plan(search, model, settings), search_ports)
 
 
 @contextmanager
-def _own_ray() -> Iterator[None]:
+def _local_ray() -> Iterator[None]:
     """Starts a local Ray instance for population-based training without a cluster."""
     settings = {"RAY_AUTH_MODE": "token", "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0"}
     os.environ.update({**LOOPBACK_ONLY, **settings, "RAY_USAGE_STATS_ENABLED": "0"})
@@ -112,7 +112,7 @@ def _bundle(options: Mapping[str, Any]) -> PlacementGroupFactory:
     return PlacementGroupFactory([resources], bundle_label_selector=labels)
 
 
-def _plan(search: Search, model: CanvasModel, settings: Settings) -> Plan:
+def _plan(search: Search, model: CanvasModel, settings: Settings) -> SearchPlan:
     space, _ = read_space({**model.search, **search.space})
     if not space:
         raise BadInput(
@@ -120,18 +120,18 @@ def _plan(search: Search, model: CanvasModel, settings: Settings) -> Plan:
             "Pass a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or search={...} "
             "in the model.",
         )
-    return Plan(
+    return SearchPlan(
         space,
         model.metric,
         search.trials,
         search.method,
         search.halving,
         math.inf if search.duration is None else search.duration / SECOND,
-        _seconds_for(search.cost, _needed(model), settings),
+        _seconds_for(search.cost, _trial_resources(model), settings),
     )
 
 
-def _needed(model: CanvasModel) -> Resources:
+def _trial_resources(model: CanvasModel) -> Resources:
     """Returns a trial's resources, which match the train step's."""
     return model.step_resources.get("train", model.resources)
 

@@ -16,7 +16,7 @@ from tondo.training.errors import TrainingError
 
 _FRAME = re.compile(r'File "([^"\n]+)", line (\d+)')
 _COLORS = re.compile(r"\x1b\[[\d;]*m")
-_LOCATED = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
+_LOCATION_PREFIX = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
 _PACKAGED = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
 """A custom model's class runs from a temporary copy of the project."""
 _LIBRARIES = frozenset({"site-packages", "dist-packages"})
@@ -39,7 +39,7 @@ def user_errors(*projects: Path) -> Iterator[None]:
         if isinstance(error, SystemExit) and is_interrupt(error):
             raise
         for project in projects:
-            if (located := _located(error, project.resolve())) is not None:
+            if (located := _with_location(error, project.resolve())) is not None:
                 raise located from error
         if isinstance(error, SystemExit):
             raise TrainingError(_summary(error), _HINT) from error
@@ -57,13 +57,13 @@ def _model_failure(error: Exception) -> TondoError | None:
     return prediction_failure("the model", error) if is_model else None
 
 
-def _located(error: BaseException, project: Path) -> TondoError | None:
+def _with_location(error: BaseException, project: Path) -> TondoError | None:
     if not isinstance(error, TondoError):
         location = _location(error, project)
         hint = install_hint(error) or _HINT
         return TrainingError(f"{location}: {_summary(error)}", hint) if location else None
     what = error.what.replace(f"{project}{os.sep}", "")
-    if not _LOCATED.match(what) and (location := _location(error, project)):
+    if not _LOCATION_PREFIX.match(what) and (location := _location(error, project)):
         what = f"{location}: {what}"
     return None if what == error.what else type(error)(what, error.hint)
 

@@ -12,7 +12,7 @@ RECENT = HOUR
 """The window over which the burn rate is measured."""
 FROZEN_TIERS = (1, 2)
 """The tiers whose new versions wait while the error budget is spent."""
-_ENOUGH = 10
+_MIN_FAILURES = 10
 """With fewer observed or allowed failures than this, the failure rate is mostly noise."""
 
 
@@ -32,7 +32,7 @@ class Counts:
     @property
     def is_slow(self) -> bool:
         """Whether more than 1% of responses were late, which violates the p99 SLO."""
-        return self.late >= _ENOUGH and self.late > self.answered / 100
+        return self.late >= _MIN_FAILURES and self.late > self.answered / 100
 
     def since(self, before: Counts) -> Counts:
         """The requests that came after ``before``."""
@@ -70,7 +70,7 @@ class Period:
 
         None if requests are too few to judge, or if downtime without an estimate violated the SLO.
         """
-        used, measured = spent(self.counts, target), self.availability
+        used, measured = budget_usage(self.counts, target), self.availability
         is_uncounted = bool(self.downtime) and not self.estimated
         if is_uncounted and used is not None and measured is not None:
             return None if used < 1 and measured < target else used
@@ -82,17 +82,17 @@ def percent(share: float) -> str:
     return f"{share if share >= 1 else min(share, 0.99999):.3%}"
 
 
-def spent(counts: Counts, availability: float) -> float | None:
+def budget_usage(counts: Counts, availability: float) -> float | None:
     """Returns the fraction of the error budget used, which can exceed 1.
 
     None if there are too few requests to judge.
     """
     allowed = counts.requests * (1 - availability)
-    if not counts.requests or (0 < counts.failed < _ENOUGH and allowed < _ENOUGH):
+    if not counts.requests or (0 < counts.failed < _MIN_FAILURES and allowed < _MIN_FAILURES):
         return None
     return counts.failed / (allowed or 1)
 
 
 def is_spent(counts: Counts, availability: float) -> bool:
     """Whether the requests of the ``WINDOW`` have used up their error budget."""
-    return (spent(counts, availability) or 0) >= 1
+    return (budget_usage(counts, availability) or 0) >= 1

@@ -9,27 +9,27 @@ from dataclasses import dataclass
 from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import MINUTE
 from tondo.features.errors import DamagedData
 from tondo.features.system.clock import Clock
 from tondo.serving.environment import observes_haproxy
 from tondo.serving.front_door import on_ray as doors
 from tondo.serving.front_door.last_reports import await_new_reports
-from tondo.serving.front_door.request_counts import deployed_in
+from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.models.desired import load_state
 
-_ENDED = 10 * MINUTE
+_REPORT_TTL = 10 * MINUTE
 """A report this much older than the newest report is removed once it has been read."""
 _LAST_REPORT_TIMEOUT_S = 15.0
 
 
-def counts_at_front_door() -> bool:
+def counts_at_proxy() -> bool:
     """Whether the cluster that runs this process counts requests at HAProxy."""
     return haproxy_binary() is not None and observes_haproxy(os.environ)
 
 
-def has_reporting_doors() -> bool:
+def has_reporting_proxies() -> bool:
     """Returns whether any proxy reports counts. Works without the cluster's environment."""
     return bool(doors.reports())
 
@@ -38,10 +38,10 @@ def publish_saved_state(home: Home) -> None:
     """Publishes the deployed models to the proxies, from the saved serving state."""
     with suppress(DamagedData):  # the replicas report it
         if (state := load_state(home.serving_state)) is not None:
-            doors.publish_deployed(deployed_in(state))
+            doors.publish_deployed(latency_slos(state))
 
 
-def read_last_counts(clock: Clock, levels: LevelLedger) -> bool:
+def read_last_counts(clock: Clock, levels: SloLedger) -> bool:
     """Adds the proxies' counts to the ledger; returns whether all of them were up to date."""
     is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
     levels.observe(doors.reports(), clock.now())
@@ -49,11 +49,11 @@ def read_last_counts(clock: Clock, levels: LevelLedger) -> bool:
 
 
 @dataclass(slots=True, eq=False)
-class FrontDoors:
+class ProxySync:
     """Keeps the HTTP proxies and the SLO ledger in sync."""
 
     platform: Platform
-    levels: LevelLedger
+    levels: SloLedger
     _published: int = 0
 
     def follow(self) -> None:
@@ -67,5 +67,5 @@ class FrontDoors:
         self.levels.observe(reports, self.platform.clock.now())
         newest = max((report.at for report in reports), default=0)
         for report in reports:
-            if report.at < newest - _ENDED:
+            if report.at < newest - _REPORT_TTL:
                 doors.remove(report)

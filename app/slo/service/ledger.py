@@ -19,7 +19,7 @@ from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 
-Read = Mapping[str, Mapping[str, Sequence[int]]]
+RequestCounters = Mapping[str, Mapping[str, Sequence[int]]]
 """Cumulative answered, failed and late requests, by replica or proxy and then by model."""
 _Row = tuple[int, str, int, int, int]
 """Time, model, and answered, failed and late requests."""
@@ -27,7 +27,7 @@ SPAN = 5 * MINUTE
 """The interval that one row covers. After a day, rows are merged into hours."""
 _FORMAT = 2
 """Format 1 has no number and no tables for downtime; opening the file adds them."""
-_KEPT = 90 * DAY
+_RETENTION = 90 * DAY
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS spans (
     at INTEGER, model TEXT, answered INTEGER, failed INTEGER, late INTEGER,
@@ -47,7 +47,7 @@ CREATE TABLE IF NOT EXISTS estimates (
 CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, counts BLOB);
 """
 """``readings`` has the new requests of the last minute. Those of proxies have an ``uptime``."""
-_SUMMED = {RECENT: SPAN, WINDOW: HOUR}
+_REFRESH_INTERVALS = {RECENT: SPAN, WINDOW: HOUR}
 """The windows that have running totals, and how often each total is recomputed."""
 _ADD = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
     failed = failed + excluded.failed, late = late + excluded.late"""
@@ -70,7 +70,7 @@ class Coverage:
     rates: Mapping[str, float] = field(default_factory=dict)
 
 
-class LevelLedger:
+class SloLedger:
     """Adds up the counts of proxies and replicas, and the failures estimated for downtime."""
 
     def __init__(self, path: Path) -> None:
@@ -79,10 +79,10 @@ class LevelLedger:
         self._tidied = self._first_write = 0
         self._lock = threading.Lock()
 
-    def add(self, read: Read, now: int) -> None:
+    def add(self, read: RequestCounters, now: int) -> None:
         """Adds what replicas have counted since they were last read (``now`` in UTC µs)."""
-        with self._writing(read, now) as db:
-            _note_reading(db, _add_new(db, read, now), now, uptime=None)
+        with self._write_transaction(read, now) as db:
+            _record_reading(db, _add_new(db, read, now), now, uptime=None)
 
     def observe(self, reports: Sequence[Report], now: int) -> None:
         """Adds the proxies' new counts and their downtime.
@@ -93,18 +93,20 @@ class LevelLedger:
         if not any(report.up for report in reports):
             return
         counters = {report.id: report.counts for report in reports}
-        with self._writing(counters, now) as db:
+        with self._write_transaction(counters, now) as db:
             start = _observed_until(db) or min(report.up[0][0] for report in reports if report.up)
             end = max(start, *(report.at for report in reports))
             periods = list(downtime_in(reports, start, end))
             uptime = end - start - sum(period.length() for period in periods)
-            _note_reading(db, _add_new(db, counters, now), now, uptime)
+            _record_reading(db, _add_new(db, counters, now), now, uptime)
             if periods:
                 _add_downtime(db, periods, now)
             db.execute("INSERT OR REPLACE INTO observed VALUES (0, ?)", (end,))
 
     @contextmanager
-    def _writing(self, counters: Read, now: int) -> Iterator[sqlite3.Connection]:
+    def _write_transaction(
+        self, counters: RequestCounters, now: int
+    ) -> Iterator[sqlite3.Connection]:
         with self._lock, transaction(self._path, _SCHEMA) as db:
             db.execute("BEGIN IMMEDIATE")  # `tondo down` writes too
             if not self._first_write:
@@ -113,24 +115,24 @@ class LevelLedger:
             self._seen |= dict.fromkeys(counters, now)
             self._first_write = self._first_write or now
             if now - self._tidied >= HOUR:
-                self._tidy(db, now)
-            for length, step in _SUMMED.items():
+                self._compact(db, now)
+            for length, step in _REFRESH_INTERVALS.items():
                 if now - _summed_at(db, length) >= step:
                     _sum(db, length, now)
 
-    def _tidy(self, db: sqlite3.Connection, now: int) -> None:
+    def _compact(self, db: sqlite3.Connection, now: int) -> None:
         """Merges and removes old rows, and forgets replicas that have been gone for hours."""
         replicas = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
         last_seen = {replica: self._seen.get(replica, self._first_write) for replica in replicas}
         expired = [(replica,) for replica, at in last_seen.items() if at < self._tidied - HOUR]
         db.executemany("DELETE FROM replicas WHERE replica = ?", expired)
         self._seen, self._tidied = last_seen, now
-        db.execute("DELETE FROM downtime WHERE until < ?", (now - _KEPT,))
-        db.execute("DELETE FROM estimates WHERE at < ?", (now - _KEPT,))
+        db.execute("DELETE FROM downtime WHERE until < ?", (now - _RETENTION,))
+        db.execute("DELETE FROM estimates WHERE at < ?", (now - _RETENTION,))
         yesterday = (now - DAY) // HOUR * HOUR
         db.execute(_MERGE, (yesterday,))
         db.execute(f"DELETE FROM spans WHERE at < ? AND at % {HOUR}", (yesterday,))
-        db.execute("DELETE FROM spans WHERE at < ?", (now - _KEPT,))
+        db.execute("DELETE FROM spans WHERE at < ?", (now - _RETENTION,))
 
     def since(self, at: int) -> dict[str, Counts]:
         """Returns each model's request counts since ``at`` (UTC µs)."""
@@ -139,7 +141,7 @@ class LevelLedger:
         rows = self._read(query, at // SPAN * SPAN)
         return {model: Counts(*counts) for model, *counts in rows}
 
-    def lately(self, length: int, now: int) -> dict[str, Counts]:
+    def recent_counts(self, length: int, now: int) -> dict[str, Counts]:
         """Returns each model's counts for the last ``RECENT`` or ``WINDOW`` from running totals.
 
         The totals may include up to one extra refresh interval.
@@ -147,7 +149,7 @@ class LevelLedger:
         if not self._path.exists():
             return {}
         with transaction(self._path, _SCHEMA) as db:
-            if now - _summed_at(db, length) < 2 * _SUMMED[length]:
+            if now - _summed_at(db, length) < 2 * _REFRESH_INTERVALS[length]:
                 query = "SELECT model, answered, failed, late FROM sums WHERE length = ?"
                 return {model: Counts(*counts) for model, *counts in db.execute(query, (length,))}
         return self.since(now - length)  # no replica has reported since then
@@ -185,7 +187,7 @@ class LevelLedger:
             return Coverage(
                 _observed_until(db),
                 [Downtime(*period) for period in periods],
-                {length: _estimated(db, length, now) for length in _SUMMED},
+                {length: _estimated_failures(db, length, now) for length in _REFRESH_INTERVALS},
                 _rates(db) if has_rates else {},
             )
 
@@ -196,7 +198,7 @@ class LevelLedger:
             return db.execute(query, values).fetchall()
 
 
-def _add_new(db: sqlite3.Connection, counters: Read, now: int) -> list[_Row]:
+def _add_new(db: sqlite3.Connection, counters: RequestCounters, now: int) -> list[_Row]:
     """Adds what has been counted since the last read, and returns it."""
     rows, totals = list[_Row](), []
     query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
@@ -216,13 +218,13 @@ def _add_new(db: sqlite3.Connection, counters: Read, now: int) -> list[_Row]:
 
 def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
     db.executemany(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_ADD}", rows)
-    for length in _SUMMED:
+    for length in _REFRESH_INTERVALS:
         start = _start_of_sum(db, length, now)
         sums = [(length, *row[1:]) for row in rows if row[0] >= start]
         db.executemany(f"INSERT INTO sums VALUES (?, ?, ?, ?, ?) {_ADD}", sums)
 
 
-def _note_reading(
+def _record_reading(
     db: sqlite3.Connection, rows: Iterable[_Row], now: int, uptime: float | None
 ) -> None:
     """Retains new counts for one minute of uptime, or of wall time if ``uptime`` is None."""
@@ -253,7 +255,7 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
         if not db.execute(extend, (end, start, share)).rowcount:
             db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, share))
     # Older parts are longer, or a month's outage of 5,000 models would take millions of rows.
-    steps = ((DAY, _KEPT), (HOUR, DAY), (SPAN, RECENT + SPAN))
+    steps = ((DAY, _RETENTION), (HOUR, DAY), (SPAN, RECENT + SPAN))
     cuts = {cut for step, back in steps for cut in range((now - back) // step * step, now, step)}
     failures = estimates(periods, _rates(db), sorted(cuts))
     rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
@@ -263,11 +265,11 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
     db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {upsert}", parts)
 
 
-def _estimated(db: sqlite3.Connection, length: int, now: int) -> dict[str, int]:
+def _estimated_failures(db: sqlite3.Connection, length: int, now: int) -> dict[str, int]:
     """Returns the estimated failures included in a window's running total, by model."""
     query = """SELECT model, SUM(failed) FROM estimates
         WHERE at >= :start AND at - at % :step >= :start GROUP BY model"""
-    values = {"start": _start_of_sum(db, length, now), "step": _SUMMED[length]}
+    values = {"start": _start_of_sum(db, length, now), "step": _REFRESH_INTERVALS[length]}
     return dict(db.execute(query, values))
 
 
@@ -277,9 +279,9 @@ def _observed_until(db: sqlite3.Connection) -> int | None:
 
 
 def _start_of_sum(db: sqlite3.Connection, length: int, now: int) -> int:
-    """The first span that ``lately`` counts (UTC µs)."""
+    """The first span that ``recent_counts`` counts (UTC µs)."""
     at = _summed_at(db, length)
-    return ((at if now - at < 2 * _SUMMED[length] else now) - length) // SPAN * SPAN
+    return ((at if now - at < 2 * _REFRESH_INTERVALS[length] else now) - length) // SPAN * SPAN
 
 
 def _summed_at(db: sqlite3.Connection, length: int) -> int:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.client.session import here
+from tondo.app.client.session import current_client
 from tondo.app.terminal.output import Output, OutputOption, note, show_one
 
 
@@ -21,5 +21,5 @@ def deploy(
     """
     from tondo.app.starter.commands.deploy_steps import deploy as run
 
-    result = run(here(), project, note)
+    result = run(current_client(), project, note)
     show_one(result, output, lambda: "\n".join(each["predict"] for each in result["deployments"]))

@@ -14,7 +14,7 @@ from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
 from tondo.app.data.results.loading import IngestResult
-from tondo.app.data.service.load_remarks import left_out_remarks, rejection_remarks
+from tondo.app.data.service.load_remarks import rejection_remarks, skipped_column_remarks
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for
 from tondo.app.starter.results import ChampionScore, DeployedProject
@@ -22,7 +22,7 @@ from tondo.features.values.naming import short_name
 from tondo.features.values.number_text import score_text
 
 _STEADY_SECONDS = 120.0
-_IN_STAGES = (SHADOW, CANARY, PAUSED, INCONCLUSIVE)
+_ROLLOUT_STAGES = (SHADOW, CANARY, PAUSED, INCONCLUSIVE)
 """Rollout stages. They can take days, while the previous version keeps serving."""
 
 
@@ -69,7 +69,9 @@ def deploy(
     loads = [_ingest(installation, project, source, transcript) for source in names["Source"]]
     stale = [view for load in loads if load for view in load.get("toMaterialize", ())]
     tables = [load["table"] for load in loads if load]
-    models = [_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]]
+    models = [
+        _ensure_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]
+    ]
     specs = [
         DeploymentSpec.model_validate(installation.resource("Deployment", name)["spec"])
         for name in names["Deployment"]
@@ -84,7 +86,7 @@ def deploy(
         transcript.read(installation.materialize(view))
     for name in names["Deployment"]:
         get_deployment = partial(installation.resource, "Deployment", name)
-        wait_for(get_deployment, STEADY, _STEADY_SECONDS, *_IN_STAGES)
+        wait_for(get_deployment, STEADY, _STEADY_SECONDS, *_ROLLOUT_STAGES)
     examples = [installation.example(spec.served_as) for spec in specs]
     for example in examples:  # data can be stale even if every step was skipped
         transcript.read(example)
@@ -113,11 +115,13 @@ def _ingest(
         return result
     option = " --replace all" if result["replacedAll"] else ""
     transcript.say(f"tondo features ingest {source} {shlex.join(map(str, files))}{option}")
-    transcript.read(result, [*left_out_remarks(result["leftOut"]), *rejection_remarks(result)])
+    transcript.read(
+        result, [*skipped_column_remarks(result["leftOut"]), *rejection_remarks(result)]
+    )
     return result
 
 
-def _champion(
+def _ensure_champion(
     installation: Store | Remote,
     project: Path,
     family: str,

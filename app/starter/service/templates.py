@@ -24,7 +24,7 @@ from tondo.features.values.naming import did_you_mean
 
 _TEMPLATES = Path(__file__).resolve().parents[3] / "examples" / "templates"
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
-_OF_GIT = (".git", ".gitignore")
+_GIT_ENTRIES = (".git", ".gitignore")
 """A folder that contains only these entries counts as empty."""
 _HISTORY, _VALIDATE, _TEST, _UNKNOWN = (timedelta(days=days) for days in (60, 21, 14, 7))
 """Days before today at which the data, validation and test begin, and labels end."""
@@ -39,7 +39,7 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
     random = np.random.default_rng(7)
     customers = random.integers(0, _CUSTOMERS, _ORDERS)
     habit = random.normal(-1.6, 1.4, _CUSTOMERS)
-    ordered = _moments(random, start, now, _ORDERS)
+    ordered = _random_times(random, start, now, _ORDERS)
     amount = np.round(random.lognormal(3.5, 0.6, _ORDERS), 2)
     chance = 1 / (1 + np.exp(-(habit[customers] + 0.02 * (amount - 40))))
     is_returned = random.random(_ORDERS) < chance
@@ -53,7 +53,7 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
         customer_id=names,
         amount=amount,
         items=random.integers(1, 6, _ORDERS),
-        ordered_at=_written(ordered),
+        ordered_at=_format_times(ordered),
         returned=pa.array(is_returned, mask=~decided),
     )
     is_recorded = is_returned & (returned < np.datetime64(_naive(now), "s"))
@@ -61,7 +61,7 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
         folder / "returns.csv",
         order_id=ids[is_recorded],
         customer_id=names[is_recorded],
-        returned_at=_written(returned[is_recorded]),
+        returned_at=_format_times(returned[is_recorded]),
     )
 
 
@@ -72,19 +72,19 @@ def deliveries(folder: Path, start: datetime, now: datetime) -> None:
     pace = random.normal(5, 1.2, _COURIERS).clip(2.5)
     distance = np.round(random.uniform(0.5, 9, _DELIVERIES), 1)
     minutes = np.round(distance * pace[couriers] + random.normal(6, 2, _DELIVERIES).clip(1), 1)
-    picked_up = _moments(random, start, now - timedelta(hours=3), _DELIVERIES)
+    picked_up = _random_times(random, start, now - timedelta(hours=3), _DELIVERIES)
     _write(
         folder / "deliveries.csv",
         parcel_id=np.char.add("p", np.arange(_DELIVERIES).astype(str)),
         courier_id=np.char.add("k", couriers.astype(str)),
         distance_km=distance,
-        picked_up_at=_written(picked_up),
-        delivered_at=_written(picked_up + _seconds(minutes * 60)),
+        picked_up_at=_format_times(picked_up),
+        delivered_at=_format_times(picked_up + _seconds(minutes * 60)),
         minutes=minutes,
     )
 
 
-def _moments(random: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
+def _random_times(random: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
     seconds = np.sort(random.uniform(0, (end - start).total_seconds(), count))
     return np.datetime64(_naive(start), "s") + _seconds(seconds)
 
@@ -98,7 +98,7 @@ def _naive(moment: datetime) -> datetime:
     return moment.replace(tzinfo=None, microsecond=0)
 
 
-def _written(moments: Any) -> Any:
+def _format_times(moments: Any) -> Any:
     return np.char.add(np.datetime_as_string(moments, unit="s"), "Z")
 
 
@@ -169,6 +169,6 @@ def project_name(folder: Path) -> str:
             f"{folder.name!r} is not a valid project name",
             "Use letters, digits and underscores, and start with a letter.",
         )
-    if folder.exists() and any(each.name not in _OF_GIT for each in folder.iterdir()):
+    if folder.exists() and any(each.name not in _GIT_ENTRIES for each in folder.iterdir()):
         raise Conflict(f"{folder} is not empty", "Choose a new folder.")
     return name

@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 
 
-def emptiest(placements: Mapping[str, str], nodes: Collection[str]) -> str:
+def least_loaded_node(placements: Mapping[str, str], nodes: Collection[str]) -> str:
     """Returns the node with the fewest workers. ``placements`` maps workers to nodes."""
     load = Counter(placements.values())
     return min(sorted(nodes), key=lambda node: load[node])
 
 
-def crowded(placements: Mapping[str, str], nodes: Collection[str]) -> frozenset[str]:
+def workers_to_move(placements: Mapping[str, str], nodes: Collection[str]) -> frozenset[str]:
     """Returns the smallest set of workers to move to balance the nodes.
 
     Always includes workers whose node is not in ``nodes``.

@@ -11,7 +11,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.quotas.policy.data import Addition
@@ -21,18 +21,18 @@ from tondo.app.streams.service.event_sources import check_no_topic, check_stream
 from tondo.app.streams.service.processors import node_id, streamed_source
 from tondo.features.definitions.sources import Source
 from tondo.features.reading.column import Remarks
-from tondo.features.stream.intake import placed_rows
+from tondo.features.stream.intake import partition_log_rows
 from tondo.features.stream.push import SharedAppender, read_events, typed_events
-from tondo.serving.logs import TRACEPARENT, Ids, log_as_json, working_on
+from tondo.serving.logs import TRACEPARENT, Ids, log_as_json, request_context
 
 _SECOND = 1_000_000
 _log = logging.getLogger("tondo.events")
-_AGAIN = "Resend the whole batch; duplicate event ids count once."
+_RETRY_HINT = "Resend the whole batch; duplicate event ids count once."
 Rows = Sequence[Mapping[str, Any]]
 
 
 @dataclass(slots=True, eq=False)
-class _Opened:
+class _OpenLog:
     """An open log with one appender per partition, its current users, and whether it was used."""
 
     log: Any
@@ -46,7 +46,7 @@ class EventIntake:
     """Validates events and appends them to an installation's event logs. Thread-safe."""
 
     platform: Platform
-    _logs: dict[tuple[str, int], _Opened] = field(default_factory=dict)
+    _logs: dict[tuple[str, int], _OpenLog] = field(default_factory=dict)
     _sources: dict[str, tuple[int, Source]] = field(default_factory=dict)
     _mutex: threading.Lock = field(default_factory=threading.Lock)
     _quotas: EventQuotas = field(init=False)
@@ -72,12 +72,12 @@ class EventIntake:
         events = read_events(body, lines=lines)
         remarks = Remarks()
         rows = typed_events(definition, events, self.platform.clock.now() + tolerance, remarks)
-        rows_by_partition = placed_rows(definition, rows, definition.partitions)
+        rows_by_partition = partition_log_rows(definition, rows, definition.partitions)
         with (
-            self._quotas.admitted(project, quotas, Addition(len(events), len(body))),
-            self._opened(definition) as appenders,
+            self._quotas.admit_batch(project, quotas, Addition(len(events), len(body))),
+            self._open_appenders(definition) as appenders,
         ):
-            appended = _appended(appenders, rows_by_partition)
+            appended = _append_partitions(appenders, rows_by_partition)
         result: AppendedEvents = {
             "stream": str(definition.stream),
             "events": len(events),
@@ -89,13 +89,13 @@ class EventIntake:
 
     def append(self, source: str, partition: int, rows: Rows) -> int:
         """Appends rows that are already typed; returns the offset after the last one."""
-        with self._opened(self._source(source)) as appenders:
+        with self._open_appenders(self._source(source)) as appenders:
             return appenders[partition].append(rows) + len(rows)
 
     def settled(self, source: str) -> int:
         """A time (UTC µs) before which all events are durable and no more will be appended."""
         definition, now = self._source(source), self.platform.clock.now()
-        with self._opened(definition) as appenders:
+        with self._open_appenders(definition) as appenders:
             for appender in appenders:
                 appender.append([])  # after all pending appends, which are stamped before now
         return now
@@ -117,7 +117,7 @@ class EventIntake:
             stored = catalog.get("Source", name)
         return self._definition(stored)
 
-    def _definition(self, stored: Stored) -> Source:
+    def _definition(self, stored: StoredResource) -> Source:
         name = stored.resource.name
         version, source = self._sources.get(name, (0, None))
         if source is None or version != stored.version:
@@ -130,7 +130,7 @@ class EventIntake:
         return source
 
     @contextmanager
-    def _opened(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
+    def _open_appenders(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
         """The appenders of a source's log, which stays open inside the block."""
         timeout_s = self.platform.settings.stream.log_timeout_s
         if not self._mutex.acquire(timeout=timeout_s):
@@ -143,7 +143,7 @@ class EventIntake:
             if entry is None:
                 log = self.platform.event_log(*name)
                 appenders = [SharedAppender(log, p, timeout_s) for p in range(source.partitions)]
-                entry = self._logs[name] = _Opened(log, appenders)
+                entry = self._logs[name] = _OpenLog(log, appenders)
             entry.users += 1
         finally:
             self._mutex.release()
@@ -172,14 +172,14 @@ class EventWriter(EventIntake):
         self, source: str, body: bytes, lines: bool, ids: Ids = MappingProxyType({})
     ) -> AppendedEvents:
         """Appends a request's events. ``ids`` provides the logging and trace context."""
-        with working_on(ids):
+        with request_context(ids):
             if self._traces is None or "traceparent" not in ids:
                 return super().push(source, body, lines)
-            from tondo.app.streams.service.workers import follow
+            from tondo.app.streams.service.workers import trace_events
 
             with self._traces.span("append", {"tondo.source": source}, ids["traceparent"]):
                 result = super().push(source, body, lines)
-                follow(result, TRACEPARENT.get())
+                trace_events(result, TRACEPARENT.get())
             return result
 
     def node(self) -> str:
@@ -195,7 +195,7 @@ class EventWriter(EventIntake):
                 _log.error("failed to close an idle event log", exc_info=error)
 
 
-def _appended(
+def _append_partitions(
     appenders: Sequence[SharedAppender], rows_by_partition: Mapping[int, Rows]
 ) -> list[PartitionAppend]:
     appended: list[PartitionAppend] = []
@@ -205,7 +205,7 @@ def _appended(
         except (Conflict, Unavailable) as error:
             if appended:
                 raise Unavailable(
-                    f"{error.what}; some of the events were appended", _AGAIN
+                    f"{error.what}; some of the events were appended", _RETRY_HINT
                 ) from None
             raise Unavailable(error.what, error.hint) from None
         appended.append({"partition": partition, "offset": offset, "events": len(rows)})

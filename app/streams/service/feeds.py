@@ -12,7 +12,7 @@ from tondo.app.installation.compose import kafka_topic, platform_at
 from tondo.app.installation.settings import StreamSettings
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
-from tondo.features.stream.topics.place import topic_place
+from tondo.features.stream.topics.place import parse_topic_url
 
 if TYPE_CHECKING:
     from tondo.features.stream.topics.decoding import Registry
@@ -21,22 +21,22 @@ if TYPE_CHECKING:
 
 def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
     """Opens the feed of a partition whose source has a topic; the caller closes it."""
-    from tondo.features.stream.topics.conversion import Conversion
+    from tondo.features.stream.topics.conversion import MessageConverter
     from tondo.features.stream.topics.decoding import decoder
     from tondo.features.stream.topics.feed import TopicFeed
-    from tondo.features.stream.topics.history import History
+    from tondo.features.stream.topics.history import TopicHistory
 
     platform = platform_at(Path(home))
-    settings, topic = platform.settings.stream, topic_place(source.name, str(source.topic))
-    conversion = Conversion(source, decoder(_registry(settings)))
+    settings, topic = platform.settings.stream, parse_topic_url(source.name, str(source.topic))
+    conversion = MessageConverter(source, decoder(_registry(settings)))
     log = platform.event_log(str(source.stream), source.partitions)
     reader = kafka_topic(settings, topic, f"{settings.log_prefix}{source.stream}")
     tolerance = platform.settings.lake.future_tolerance_s * SECOND
-    history = History(source, partition, platform.lake(), platform.clock, tolerance)
+    history = TopicHistory(source, partition, platform.lake(), platform.clock, tolerance)
     return TopicFeed(log, partition, reader, conversion, history)
 
 
-def open_only_feed(home: str, partition: int, source: Source) -> TopicFeed:
+def open_exclusive_feed(home: str, partition: int, source: Source) -> TopicFeed:
     """Opens a partition's feed under an exclusive, machine-wide lock.
 
     Raises Unavailable while the previous copier, which can briefly outlive its worker, holds the

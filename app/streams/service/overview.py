@@ -13,15 +13,15 @@ from tondo.app.streams.results import (
     StreamedSource,
     StreamWorkerHealth,
 )
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import FILE, REASON, dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot
 
-_ANSWER_SECONDS = 2.0
-_MOST_READ = 1_000_000
+_HEALTH_TIMEOUT_S = 2.0
+_MAX_DEAD_LETTERS = 1_000_000
 """Larger dead-letter tables are counted, but not broken down by reason."""
-_REASONS = 100
+_MAX_REASONS = 100
 
 
 def streams(platform: Platform) -> list[ListedStream]:
@@ -29,19 +29,19 @@ def streams(platform: Platform) -> list[ListedStream]:
     lake = platform.lake() if platform.has_lake else None
     tables = frozenset[str]() if lake is None else frozenset(lake.tables())
     results: list[ListedStream] = []
-    for stream, source in zip(partitions(platform), _streamed(platform), strict=True):
+    for stream, source in zip(partitions(platform), _stream_projects(platform), strict=True):
         rows, letters = (
-            _last(lake, name) if lake is not None and name in tables else None
+            _latest_snapshot(lake, name) if lake is not None and name in tables else None
             for name in (source.table, dead_letter_name(source))
         )
-        landed = None if rows is None else written(rows.at)
+        landed = None if rows is None else format_time(rows.at)
         results.append({**stream, "landed": landed, "deadLetters": letters.rows if letters else 0})
     return results
 
 
 def partitions(platform: Platform) -> list[StreamedSource]:
     """Every streamed source with its partitions; ``state`` is None for a silent worker."""
-    projects = _streamed(platform)
+    projects = _stream_projects(platform)
     health = _health(platform, list(projects))
     return [
         {
@@ -57,7 +57,7 @@ def partitions(platform: Platform) -> list[StreamedSource]:
     ]
 
 
-def _streamed(platform: Platform) -> dict[Source, str]:
+def _stream_projects(platform: Platform) -> dict[Source, str]:
     """The project of each source with a stream."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
@@ -71,19 +71,21 @@ def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
     lake = platform.lake() if platform.has_lake else None
     if lake is None or table not in lake.tables():
         return []
-    last = _last(lake, table)
-    if last is None or last.rows > _MOST_READ:
+    last = _latest_snapshot(lake, table)
+    if last is None or last.rows > _MAX_DEAD_LETTERS:
         return []
     by_reason = lake.scan(table, columns=[REASON, FILE]).group_by(REASON)
     counts = by_reason.aggregate([([], "count_all"), (FILE, "max")])
-    rows = counts.sort_by([("count_all", "descending"), (REASON, "ascending")]).slice(0, _REASONS)
+    rows = counts.sort_by([("count_all", "descending"), (REASON, "ascending")]).slice(
+        0, _MAX_REASONS
+    )
     return [
         {"reason": row[REASON], "events": row["count_all"], "from": row[f"{FILE}_max"]}
         for row in rows.to_pylist()
     ]
 
 
-def _last(lake: Lake, table: str) -> Snapshot | None:
+def _latest_snapshot(lake: Lake, table: str) -> Snapshot | None:
     snapshots = lake.history(table).snapshots
     return snapshots[-1] if snapshots else None
 
@@ -97,4 +99,4 @@ def _health(platform: Platform, sources: Sequence[Source]) -> dict[str, StreamWo
     from tondo.app.streams.service.workers import worker_health
 
     names = [name for source in sources for name in stream_actors(source)]
-    return worker_health(names, _ANSWER_SECONDS)
+    return worker_health(names, _HEALTH_TIMEOUT_S)

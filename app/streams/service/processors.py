@@ -13,19 +13,19 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.documents import resource_from
-from tondo.app.catalog.view_versions import Defined
+from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.control.client import ActorControl
 from tondo.app.errors import Conflict, NotFound, Unavailable
 from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.app.installation.settings import lacking_for_nodes
-from tondo.app.streams.service.feeds import open_only_feed
+from tondo.app.installation.settings import single_node_settings
+from tondo.app.streams.service.feeds import open_exclusive_feed
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.logs import label_lines, log_as_json
+from tondo.serving.logs import add_log_fields, log_as_json
 
 if TYPE_CHECKING:
     from tondo.features.stream.log import EventLog
@@ -86,13 +86,15 @@ def open_processor(
         raise
 
 
-def processors_here(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
+def open_local_processors(
+    platform: Platform, source: Source
+) -> Iterator[tuple[StreamProcessor, int]]:
     """Yields in-process stream processors and their end offsets, for when no workers run.
 
     Only one is open at a time: the next iteration closes it. If workers may run on other nodes, it
     leaves a snapshot for them to continue from, since the log may delete what it has read.
     """
-    views, settings = platform.defined().fed_by(source), platform.settings
+    views, settings = platform.defined().views_for_source(source), platform.settings
     log: Any = platform.event_log(str(source.stream), source.partitions)
     with closing(log):
         for partition in range(source.partitions):
@@ -128,28 +130,30 @@ def node_id() -> str:
     return str(ray.get_runtime_context().get_node_id())
 
 
-def definitions(platform: Platform) -> Defined:
+def definitions(platform: Platform) -> ActiveDefinitions:
     """The current definitions, for a stream worker.
 
     On a cluster of several nodes they come from the control actor, because only processes on its
     own machine can read the catalog.
     """
     cluster = platform.cluster()
-    if cluster is None or lacking_for_nodes(platform.settings):
+    if cluster is None or single_node_settings(platform.settings):
         return platform.defined()
     data = ActorControl(cluster).ask("definitions", {})
     resources, replaced = (map(resource_from, data[part]) for part in ("resources", "replaced"))
-    return Defined(platform.with_table_schemas(library_of(resources, replaced)), data["readers"])
+    return ActiveDefinitions(
+        platform.with_table_schemas(library_of(resources, replaced)), data["readers"]
+    )
 
 
 def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
     """Opens a partition's processor with the current definitions, in its worker's process."""
     log_as_json(logging.getLogger("tondo"))
-    label_lines(stream=stream)
+    add_log_fields(stream=stream)
     platform = platform_at(Path(home))
     defined = definitions(platform)
     source = streamed_source(defined.library, stream)
-    return open_processor(platform, source, defined.fed_by(source), partition)
+    return open_processor(platform, source, defined.views_for_source(source), partition)
 
 
 def start_worker(
@@ -162,7 +166,7 @@ def start_worker(
     return start_stream_worker(
         stream_actor(stream, partition),
         partial(build_processor, str(platform.home.root), stream, partition),
-        partial(open_only_feed, str(platform.home.root), partition),
+        partial(open_exclusive_feed, str(platform.home.root), partition),
         intervals={
             "flush_s": settings.flush_s,
             "land_s": settings.land_s,

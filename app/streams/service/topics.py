@@ -16,7 +16,7 @@ from tondo.features.definitions.sources import Source
 
 def replay(platform: Platform, name: str) -> ReplayedTopic:
     """Reprocesses a source's dead letters, and ingests any that are now valid."""
-    results = _ask_workers(platform, name, "replay")
+    results = _call_workers(platform, name, "replay")
     reasons = sum((Counter[str](each["reasons"]) for each in results), Counter[str]())
     return {
         "source": name,
@@ -28,16 +28,16 @@ def replay(platform: Platform, name: str) -> ReplayedTopic:
 
 def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
     """Resumes all partitions. Raises BadInput, changing nothing, if any cannot resume."""
-    if not any(_ask_workers(platform, name, "resume", start, dry_run=True)) and start:
+    if not any(_call_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(
             f"the offsets of {name} are still valid, and moving them would lose or repeat messages",
             "Remove --from.",
         )
-    results = _ask_workers(platform, name, "resume", start)
+    results = _call_workers(platform, name, "resume", start)
     return {"source": name, "actions": [text for actions in results for text in actions]}
 
 
-def _ask_workers(
+def _call_workers(
     platform: Platform, name: str, method: str, *arguments: Any, **options: Any
 ) -> list[Any]:
     with platform.catalog() as catalog:

@@ -15,16 +15,16 @@ import ray
 from tondo.app.installation.actor_names import EVENTS, STREAM, stream_actor, stream_actors
 from tondo.app.installation.cluster import NAMESPACE, actor_names
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import lacking_for_nodes
-from tondo.app.streams.policy.placement import crowded, emptiest
+from tondo.app.installation.settings import single_node_settings
+from tondo.app.streams.policy.placement import least_loaded_node, workers_to_move
 from tondo.app.streams.results import AppendedEvents, StreamWorkerHealth
 from tondo.app.streams.service.processors import start_worker
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
-from tondo.features.system.ray_internals import is_selected
+from tondo.features.system.ray_internals import matches_selector
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
-_ANSWER_SECONDS = 2.0
+_CALL_TIMEOUT_S = 2.0
 _HANDOVER_SECONDS = 30.0
 
 
@@ -32,7 +32,9 @@ def working_nodes() -> list[str]:
     """Returns the ids of the live serving nodes, or of all live nodes if there are none."""
     alive = [node for node in ray.nodes() if node["Alive"]]
     working = [
-        node for node in alive if node["Resources"].get("CPU") and is_selected(node, FOR_SERVING)
+        node
+        for node in alive
+        if node["Resources"].get("CPU") and matches_selector(node, FOR_SERVING)
     ]
     return sorted(node["NodeID"] for node in working or alive)
 
@@ -61,15 +63,15 @@ class StreamWorkers:
 
     def crowded(self, names: Collection[str]) -> frozenset[str]:
         """The running workers, and the event writer, that should restart on another node."""
-        if len(ray.nodes()) < 2 or lacking_for_nodes(self._platform.settings):
+        if len(ray.nodes()) < 2 or single_node_settings(self._platform.settings):
             return frozenset()
         nodes = working_nodes()
         workers = [name for name in names if name.startswith(f"{STREAM}:")]
-        reported_nodes = ask_workers("node", [*workers, *({EVENTS} & set(names))], _ANSWER_SECONDS)
+        reported_nodes = call_workers("node", [*workers, *({EVENTS} & set(names))], _CALL_TIMEOUT_S)
         is_misplaced = reported_nodes.pop(EVENTS, nodes[0]) not in nodes
         placements = {name: node for name, node in self._placements.items() if name in workers}
         self._placements = placements | reported_nodes
-        to_move = crowded(self._placements, nodes) & reported_nodes.keys()
+        to_move = workers_to_move(self._placements, nodes) & reported_nodes.keys()
         return to_move | {EVENTS} if is_misplaced else to_move
 
     def start(self, name: str) -> Any:
@@ -79,8 +81,8 @@ class StreamWorkers:
         """
         stream, _, partition = name.removeprefix(f"{STREAM}:").rpartition(":")
         local_node = str(ray.get_runtime_context().get_node_id())
-        tied = bool(lacking_for_nodes(self._platform.settings))
-        node = local_node if tied else emptiest(self._placements, working_nodes())
+        tied = bool(single_node_settings(self._platform.settings))
+        node = local_node if tied else least_loaded_node(self._placements, working_nodes())
         self._placements[name] = node
         return start_worker(self._platform, stream, int(partition), node=node, tied=tied)
 
@@ -94,7 +96,7 @@ class StreamWorkers:
 
 def hand_over(names: Collection[str]) -> None:
     """Makes workers save snapshots and release their partitions; gives up on slow ones."""
-    ask_workers("stop", names, _HANDOVER_SECONDS)
+    call_workers("stop", names, _HANDOVER_SECONDS)
 
 
 def running_workers() -> list[str]:
@@ -103,13 +105,13 @@ def running_workers() -> list[str]:
 
 
 def worker_health(
-    names: Collection[str], seconds: float = _ANSWER_SECONDS
+    names: Collection[str], seconds: float = _CALL_TIMEOUT_S
 ) -> dict[str, StreamWorkerHealth]:
     """Returns the health of each worker that responds in time, by name."""
-    return ask_workers("health", names, seconds)
+    return call_workers("health", names, seconds)
 
 
-def follow(result: AppendedEvents, traceparent: str) -> None:
+def trace_events(result: AppendedEvents, traceparent: str) -> None:
     """Tells the workers to trace the appended events until they reach the online store."""
     for batch in result["partitions"]:
         with suppress(ValueError):  # a worker that does not run traces nothing
@@ -118,7 +120,7 @@ def follow(result: AppendedEvents, traceparent: str) -> None:
             worker.follow.remote(batch["offset"] + batch["events"], traceparent)
 
 
-def ask_workers(method: str, names: Collection[str], seconds: float) -> dict[str, Any]:
+def call_workers(method: str, names: Collection[str], seconds: float) -> dict[str, Any]:
     """Calls a method on each worker, and returns the results that arrive in time, by name."""
     calls = {}
     for name in names:

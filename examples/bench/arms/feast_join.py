@@ -19,7 +19,7 @@ from feast import Entity, FeatureStore, FeatureView, Field, FileSource, RepoConf
 from feast.types import Float64
 
 
-def store_of(folder: Path, columns: list[str]) -> FeatureStore:
+def create_feast_store(folder: Path, columns: list[str]) -> FeatureStore:
     """Creates a Feast store with one view over the folder's events."""
     config = RepoConfig(
         project="events",
@@ -42,7 +42,7 @@ def main(folder: str, out: str) -> None:
     """Joins the spine of a folder with its events, and prints the seconds as JSON."""
     names = pq.read_schema(Path(folder) / "events.parquet").names
     columns = [name for name in names if name.startswith("x")]
-    store = store_of(Path(folder), columns)
+    store = create_feast_store(Path(folder), columns)
     refs = [f"events:{name}" for name in columns]
     started = time.perf_counter()
     spine = pd.read_parquet(Path(folder) / "spine.parquet")

@@ -12,16 +12,16 @@ from typing import Any
 from tondo.app.cluster.service.ports import free_port
 from tondo.examples.bench.arms.echo import echo
 from tondo.examples.bench.processes import HOST
-from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.child_process import with_tondo_on_path
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, Doorkeeper, FixedKeys, Limits
+from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator, Limits
 from tondo.genai_gateway.on_ray import RayLedger, RayMeters, find_ledger
 from tondo.genai_gateway.records.metrics import MetricsRecorder
 from tondo.serving.environment import serve_environment
-from tondo.serving.web.response_buffering import answer_in_one_write
+from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastLane
 
 KEY = "bench-key"
@@ -50,14 +50,14 @@ def build(upstream: str, replica: str) -> GatewayApp:
     keys = FixedKeys({KEY: Caller("bench", "bench", limits=Limits(1e6, 10**9, 10**12))})
     parts = GatewayParts(
         replica=replica,
-        doorkeeper=Doorkeeper(keys, clock),
+        doorkeeper=KeyAuthenticator(keys, clock),
         ledger=RayLedger(find_ledger(_NAMESPACE)),
         recorders=(metrics,),
         clock=clock,
         every_second=(metrics.flush,),
     )
     app = open_gateway(read_config(_config(upstream)), parts)
-    answer_in_one_write()
+    enable_write_coalescing()
     FastLane.open(app)
     return app
 
@@ -92,7 +92,7 @@ def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
 
     port, min_port, saved_env = free_port(), free_port(), dict(os.environ)
     os.environ.update(
-        importing_tondo(os.environ)
+        with_tondo_on_path(os.environ)
         | serve_environment(
             str(folder),
             metrics_port=free_port(),

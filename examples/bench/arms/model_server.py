@@ -14,7 +14,7 @@ import orjson
 _HEAD = {"id": "chatcmpl-1", "object": "chat.completion", "created": 1, "model": "bench"}
 
 
-def _whole() -> bytes:
+def _full_response() -> bytes:
     message = {"role": "assistant", "content": "word " * 20}
     choice = {"index": 0, "message": message, "finish_reason": "stop"}
     usage = {"prompt_tokens": 50, "completion_tokens": 20, "total_tokens": 70}
@@ -33,7 +33,7 @@ def _chunk(data: bytes) -> bytes:
     return b"%x\r\n%s\r\n" % (len(data), data)
 
 
-_WHOLE = _whole()
+_FULL_RESPONSE = _full_response()
 _STREAM_HEAD = (
     b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
 )
@@ -70,7 +70,7 @@ class ModelConnection(asyncio.Protocol):
                 pace_s = int(pace_ms) / 1_000
                 self._loop.call_soon(self._words, int(words), pace_s)
             else:
-                self._transport.write(_WHOLE)
+                self._transport.write(_FULL_RESPONSE)
 
     def _words(self, left: int, pace_s: float) -> None:
         if self._transport.is_closing():

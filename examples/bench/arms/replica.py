@@ -13,8 +13,8 @@ import uvicorn
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.installation.compose import open_platform
 from tondo.serving.monitoring.metrics import NO_LABELS
-from tondo.serving.replica import settle
-from tondo.serving.web.response_buffering import answer_in_one_write
+from tondo.serving.replica import tune_interpreter
+from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastLane
 
 
@@ -33,10 +33,10 @@ class NoExporter:
 
 def main(port: int) -> None:
     """Serves until the process exits."""
-    answer_in_one_write()
+    enable_write_coalescing()
     replica = make_replica(open_platform(), NoExporter())
     replica.start()
-    settle()
+    tune_interpreter()
     FastLane.open(replica.http)
     try:
         uvicorn.run(replica.app, port=port, access_log=False, log_level="warning")

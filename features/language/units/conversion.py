@@ -7,12 +7,12 @@ from dataclasses import replace
 from typing import TypeVar
 
 from tondo.features.language.aggregations import COUNTS, Aggregation
-from tondo.features.language.derivation import located
+from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
 from tondo.features.language.units.epochs import EpochCheck
 from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
-from tondo.features.language.units.products import Products
+from tondo.features.language.units.products import ProductConverter
 from tondo.features.language.units.quantities import (
     CONSTANT,
     COUNT,
@@ -27,8 +27,8 @@ from tondo.features.language.units.quantities import (
     says_microseconds,
 )
 from tondo.features.language.units.scales import ScaleCheck
-from tondo.features.language.units.sums import add_to_time, in_one_unit, is_rate_constant
-from tondo.features.language.units.terms import Term, number_in, with_args
+from tondo.features.language.units.sums import add_to_time, is_rate_constant, unify_units
+from tondo.features.language.units.terms import Term, constant_value, with_args
 from tondo.features.values.dtypes import DType
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
@@ -72,7 +72,7 @@ class Units:
         epochs = EpochCheck(self._columns, self._measured, self.features)
         for name in (*(name for name in features if name not in order), *order):
             self._current = self.findings[name] = Findings()
-            with located(f"{view}:{name}"):
+            with error_context(f"{view}:{name}"):
                 result, quantity = self._convert_feature(features[name])
             if quantity.kind is Kind.POWER and _multiplies_by_duration(features[name], quantity):
                 self._current.warn(
@@ -110,7 +110,7 @@ class Units:
             return Term(expr, self._quantity_of_leaf(expr))
         self._warn_of_untyped_columns(expr)
         if expr.op in ("mul", "div", "floordiv"):
-            return Products(self._term, self._current).convert(expr)
+            return ProductConverter(self._term, self._current).convert(expr)
         terms = [self._term(arg) for arg in expr.args]
         if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
             return add_to_time(expr, *terms)
@@ -132,13 +132,13 @@ class Units:
         if call.op in _SAME_UNIT | _COMPARISONS | {"if"} and not _is_rounding(call):
             self._current.check_plain_numbers(terms)
         if call.op == "if":
-            branches, quantity = in_one_unit(terms[1:], self._current)
+            branches, quantity = unify_units(terms[1:], self._current)
             return [terms[0], *branches], quantity
         if call.op in _SAME_UNIT:
-            return in_one_unit(terms, self._current)
+            return unify_units(terms, self._current)
         if call.op not in _COMPARISONS:
             return terms, _quantity_of_result(call, terms[0].quantity)
-        terms, quantity = in_one_unit(terms, self._current)
+        terms, quantity = unify_units(terms, self._current)
         if call.op in _ORDERINGS and quantity == SECONDS:
             for term in terms:
                 check_threshold(term.expr)
@@ -186,7 +186,7 @@ def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> 
 
 def _is_rounding(call: Call) -> bool:
     """Whether the call adds 0.5 to round a duration before it is added to a time."""
-    return call.op == "add" and number_in(call.args[1]) == 0.5
+    return call.op == "add" and constant_value(call.args[1]) == 0.5
 
 
 def _quantity_of_dot(a: Term, b: Term) -> Quantity:

@@ -16,7 +16,7 @@ from tondo.features.language.units.quantities import (
     Quantity,
     says_microseconds,
 )
-from tondo.features.language.units.terms import number_in
+from tondo.features.language.units.terms import constant_value
 from tondo.features.values.dtypes import DType
 
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
@@ -84,7 +84,7 @@ class EpochCheck:
             quantity = self._quantities.get(expr.name)
             is_time = quantity is not None and quantity.kind is Kind.TIME
             return _Value(_Type.TIME) if is_time else self._values.get(expr.name, _Value())
-        if (number := number_in(expr)) is not None:
+        if (number := constant_value(expr)) is not None:
             return _Value(_Type.NUMBER, constants=frozenset({number}))
         is_time = not isinstance(expr, Lit) or expr.dtype == "time"  # or the query time
         return _Value(_Type.TIME if is_time else _Type.OTHER)

@@ -19,7 +19,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
 from tondo.features.language.units.names import unit_call, unit_in_name
 from tondo.features.language.units.quantities import Kind, says_microseconds
-from tondo.features.language.units.terms import Term, number_in
+from tondo.features.language.units.terms import Term, constant_value
 
 RATE_HINT = (
     "Apply each duration to the expression: rate * hours(1) > 100, not rate > 100 / hours(1)."
@@ -86,7 +86,7 @@ class Findings:
 
     def check_logarithm(self, argument: Term) -> None:
         """Warns if a duration loses its unit in a logarithm."""
-        if _is_unlabelled_duration(argument):
+        if _is_unlabeled_duration(argument):
             self.warn(
                 f"takes the logarithm of {_duration_name(argument)}, which is in microseconds. "
                 "Divide it by a unit first, such as seconds(1) or days(1)."
@@ -94,12 +94,12 @@ class Findings:
 
     def check_plain_numbers(self, terms: Sequence[Term]) -> None:
         """Warns if a duration is compared with, added to or replaced by a plain number."""
-        lengths = [term for term in terms if _is_unlabelled_duration(term)]
+        lengths = [term for term in terms if _is_unlabeled_duration(term)]
         if not lengths or any(
             term.quantity.unit > 1 or term.kind is Kind.PENDING for term in terms
         ):
             return
-        for number in (number_in(term.expr) for term in terms):
+        for number in (constant_value(term.expr) for term in terms):
             # 0 has no unit, -1 stands for "none", and int(days(7)) is in microseconds.
             if number and number != -1 and math.isfinite(number) and number % SECOND:
                 self.warn(
@@ -109,7 +109,7 @@ class Findings:
 
     def check_divisor(self, length: Term, divisor: float) -> None:
         """Warns if a duration is divided by a number that does not convert microseconds."""
-        if _is_unlabelled_duration(length) and abs(divisor) != 1:
+        if _is_unlabeled_duration(length) and abs(divisor) != 1:
             self.warn(
                 f"divides {_duration_name(length)}, which is in microseconds, by the plain number "
                 f"{divisor:,.12g}. For a number of days, divide by days(1). For a fraction of the "
@@ -117,7 +117,7 @@ class Findings:
             )
 
 
-def _is_unlabelled_duration(term: Term) -> bool:
+def _is_unlabeled_duration(term: Term) -> bool:
     """Whether the term is a duration in µs whose input names do not indicate that unit."""
     is_duration = term.kind is Kind.LENGTH and term.quantity.is_duration and term.quantity.unit == 1
     return is_duration and not any(map(says_microseconds, term.expr.names()))
@@ -156,7 +156,7 @@ def check_threshold(threshold: Expr) -> None:
 
     A smaller number may be meant as seconds, and a stored one must always load.
     """
-    number = number_in(threshold)
+    number = constant_value(threshold)
     if not (number and isinstance(threshold, Lit) and threshold.is_new):
         return
     size = abs(number)

@@ -22,7 +22,7 @@ from tondo.features.language.units.quantities import (
     rescale,
 )
 from tondo.features.language.units.sums import needs_conversion
-from tondo.features.language.units.terms import Term, in_seconds, number_in, with_args
+from tondo.features.language.units.terms import Term, constant_value, in_seconds, with_args
 
 _FACTOR_HINT = (
     "Remove the factor, and the units are converted for you. If it has another purpose, apply "
@@ -35,7 +35,7 @@ _MANUAL_CONVERSION = (
 
 
 @dataclass(frozen=True, slots=True)
-class Products:
+class ProductConverter:
     """Converts the units of products, using ``convert_factor`` for each factor."""
 
     convert_factor: Callable[[Expr], Term]
@@ -66,7 +66,7 @@ class Products:
         if call.op != "mul":
             return False
         for ratio, factor in (call.args, call.args[::-1]):
-            if number_in(factor) == SECOND and isinstance(ratio, Call) and ratio.op == "div":
+            if constant_value(factor) == SECOND and isinstance(ratio, Call) and ratio.op == "div":
                 seconds, divisor = ratio.args
                 # With seconds(1), it could also be a conversion to microseconds.
                 is_constant = isinstance(divisor, Lit) and divisor.value != SECOND
@@ -112,7 +112,7 @@ class Products:
         """Converts a product in which at most one factor is a duration or rate."""
         a, b = (
             self._convert_pairwise(inner, factors)
-            if (inner := _inner_product(call, arg)) is not None
+            if (inner := _nested_product(call, arg)) is not None
             else next(factors)
             for arg in call.args
         )
@@ -135,7 +135,7 @@ class Products:
         timed = a.quantity if a.quantity.has_unit else power_of(b.quantity, sign)
         self._add_constant_factors(call, timed)
         quantity = _quantity_of_pair(a, b, sign)
-        if (number := number_in(b.expr)) and quantity == a.quantity:
+        if (number := constant_value(b.expr)) and quantity == a.quantity:
             divisor = float(number) ** -sign
             if sign < 0 or is_multiple(divisor, 60):
                 self.findings.check_divisor(a, divisor)
@@ -156,25 +156,25 @@ class Products:
         """Records the numbers in a product that may be durations, and would cancel its seconds."""
         if timed.has_unit and timed.unit == SECOND:
             for constant, sign in _constants(call, 1):
-                size = abs(number_in(constant) or 0)
+                size = abs(constant_value(constant) or 0)
                 if sign * timed.power < 0 and is_multiple(size, MINUTE / 2):
                     self.findings.add_constants([constant])
 
 
 def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:
     """Whether the factor would correct a ratio of seconds and microseconds."""
-    scale = float(number_in(factor.expr) or 1) ** sign
+    scale = float(constant_value(factor.expr) or 1) ** sign
     return ratio.kind is Kind.RATIO and math.isclose(scale, ratio.quantity.unit or 1e6)
 
 
 def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
     """Returns the quantity of ``a * b ** sign``, where at most one operand has a unit."""
     if a.quantity.has_unit:
-        return rescale(a.quantity, 1 / float(number_in(b.expr) or 1) ** sign)
+        return rescale(a.quantity, 1 / float(constant_value(b.expr) or 1) ** sign)
     if b.quantity.has_unit and sign < 0:
         return power_of(b.quantity, -1)
     if b.quantity.has_unit:
-        return rescale(b.quantity, 1 / float(number_in(a.expr) or 1))
+        return rescale(b.quantity, 1 / float(constant_value(a.expr) or 1))
     kinds = {a.kind, b.kind}
     if kinds == {Kind.CONSTANT}:
         return CONSTANT
@@ -191,11 +191,11 @@ def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None
     return None
 
 
-def _inner_product(call: Call, arg: Expr) -> Call | None:
+def _nested_product(call: Call, arg: Expr) -> Call | None:
     """Returns the argument if it is a nested product without constants, which may convert units."""
     if not isinstance(arg, Call) or not {call.op, arg.op} <= {"mul", "div"}:
         return None
-    return arg if all(number_in(each) is None for each in (*call.args, *arg.args)) else None
+    return arg if all(constant_value(each) is None for each in (*call.args, *arg.args)) else None
 
 
 def _signed_args(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
@@ -207,7 +207,7 @@ def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
     for arg, exponent in _signed_args(call, sign):
         yield from (
             _factors(inner, exponent)
-            if (inner := _inner_product(call, arg)) is not None
+            if (inner := _nested_product(call, arg)) is not None
             else [(arg, exponent)]
         )
 
@@ -217,14 +217,14 @@ def _constants(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
     if isinstance(expr, Call) and expr.op in ("mul", "div", "floordiv"):
         for arg, exponent in _signed_args(expr, sign):
             yield from _constants(arg, exponent)
-    elif number_in(expr) is not None:
+    elif constant_value(expr) is not None:
         yield expr, sign
 
 
 def _with_factors(call: Call, factors: Iterator[Term]) -> Call:
     terms = [
         Term(_with_factors(inner, factors), UNKNOWN)
-        if (inner := _inner_product(call, a)) is not None
+        if (inner := _nested_product(call, a)) is not None
         else next(factors)
         for a in call.args
     ]

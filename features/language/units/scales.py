@@ -16,13 +16,13 @@ from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Re
 from tondo.features.language.units.findings import has_lost_its_unit
 from tondo.features.language.units.names import nearest_unit, unit_call, unit_in_name, unit_name
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
-from tondo.features.language.units.terms import number_in
+from tondo.features.language.units.terms import constant_value
 
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
 _SHARED_UNIT = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
 _PRODUCTS = ("mul", "div", "floordiv")
 _SAME_UNIT = ("abs", "neg", "floor", "ceil", "first", "last", "min", "max", "mean", "sum", "stddev")
-_LONGEST_S = 3_660 * 86_400
+_MAX_PLAUSIBLE_S = 3_660 * 86_400
 _UNKNOWN_UNIT_HINTS = {
     Scale(1): "* 1_000_000 after it if it is in seconds",
     Scale(SECOND, base=SECOND): "its unit after it, as in * days(1)",
@@ -115,7 +115,7 @@ class ScaleCheck:
                     f"uses {_describe(scale)} as a number of {unit_name(unit)}. Multiply it by "
                     "the duration of its own unit."
                 )
-        number = abs(number_in(factor) or 1)
+        number = abs(constant_value(factor) or 1)
         if number == 1:  # not a constant, or the `* 1` that confirms a unit
             return None
         if not has_lost_its_unit(number):  # which has a warning of its own
@@ -171,7 +171,7 @@ class ScaleCheck:
                 self._check_pair(first, scale)
         if not all(math.isclose(scale.unit, first.unit) for scale in known_scales):
             return None
-        is_length = op == "mod" or (op == "sub" and number_in(args[1]) is None)
+        is_length = op == "mod" or (op == "sub" and constant_value(args[1]) is None)
         return replace(first, is_epoch=first.is_epoch and not is_length)
 
     def _check_pair(self, first: Scale, second: Scale) -> None:
@@ -185,7 +185,7 @@ class ScaleCheck:
             )
 
     def _check_operand(self, op: str, scale: Scale, operand: Expr) -> None:
-        number = number_in(operand)
+        number = constant_value(operand)
         if number is not None and (unit := _likely_unit(abs(number), scale, op)):
             self.warnings.append(
                 f"combines {_describe(scale)} with {number:,}, which looks like "
@@ -202,8 +202,8 @@ class ScaleCheck:
         while isinstance(expr, Call) and expr.op in (*_SAME_UNIT, "cast", "clip", "fill_null"):
             expr = expr.args[0]
         if isinstance(expr, Call) and expr.op in ("mul", "div"):
-            value, factor = sorted(expr.args, key=lambda arg: number_in(arg) is not None)
-            number = 1 if isinstance(factor, DurationLit) else abs(number_in(factor) or 1)
+            value, factor = sorted(expr.args, key=lambda arg: constant_value(arg) is not None)
+            number = 1 if isinstance(factor, DurationLit) else abs(constant_value(factor) or 1)
             # Such a factor is too small to be a conversion, and is not the confirming `* 1`.
             return self._name_without_unit(value) if number != 1 and 0.01 < number < 24 else None
         if isinstance(expr, Col | Ref) and self._quantity_of(expr).kind is Kind.UNKNOWN:
@@ -230,7 +230,7 @@ def _likely_unit(number: float, scale: Scale, op: str) -> float | None:
         return None
     if name == "microseconds" and (is_millis or is_multiple(number, 86_400_000)):
         return MILLISECOND
-    if number > _LONGEST_S:
+    if number > _MAX_PLAUSIBLE_S:
         return None
     if is_multiple(number, 86_400):
         return SECOND

@@ -21,7 +21,7 @@ from tondo.features.language.units.quantities import (
 from tondo.features.language.units.terms import Term, in_seconds, with_args
 
 
-def in_one_unit(terms: list[Term], findings: Findings) -> tuple[list[Term], Quantity]:
+def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quantity]:
     """The terms in a common unit, and their quantity. Raises DefinitionError if there is none."""
     kinds = {term.kind for term in terms} - {Kind.CONSTANT}
     if Kind.TIME in kinds:

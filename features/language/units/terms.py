@@ -27,7 +27,7 @@ class Term:
         return self.quantity.kind
 
 
-def number_in(expr: Expr) -> float | None:
+def constant_value(expr: Expr) -> float | None:
     """The value of a numeric constant that is not a duration."""
     if type(expr) is Lit and isinstance(expr.value, int | float) and expr.dtype != "time":
         return expr.value

@@ -23,7 +23,7 @@ FILE_PATH, MANIFEST_PATH, MANIFEST_LENGTH = 100, 500, 501
 """Field ids of the specification."""
 
 
-def edited(file: InputFile, edits: Edits) -> bytes:
+def edit_avro(file: InputFile, edits: Edits) -> bytes:
     """Returns an Iceberg Avro file's content with ``edits`` applied to every record."""
     with file.open() as stream:
         content = stream.read()
@@ -34,14 +34,14 @@ def edited(file: InputFile, edits: Edits) -> bytes:
         while decoder.tell() < len(content):
             count, block = decoder.read_int(), decoder.read_bytes()
             records = codec.decompress(block) if codec else block
-            changed = _Records(records, edits).changed(count, struct, avro.reader)
+            changed = _BlockEditor(records, edits).changed(count, struct, avro.reader)
             encoder.write_int(count)
             encoder.write_bytes(codec.compress(changed)[0] if codec else changed)
             encoder.write(decoder.read(SYNC_SIZE))
     return out.getvalue()
 
 
-class _Records:
+class _BlockEditor:
     """The records of one block; the bytes between edited fields are copied."""
 
     def __init__(self, content: bytes, edits: Edits) -> None:

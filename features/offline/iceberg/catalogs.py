@@ -14,7 +14,7 @@ from tondo.features.errors import NotFound
 from tondo.features.values.naming import did_you_mean
 
 HINT = "Check the catalog in .pyiceberg.yaml, and the credentials in the environment."
-_STORAGE = {"s3.region": "AWS_REGION", "s3.endpoint": "AWS_ENDPOINT_URL"}
+_STORAGE_ENV_VARS = {"s3.region": "AWS_REGION", "s3.endpoint": "AWS_ENDPOINT_URL"}
 """Properties that PyIceberg does not read from the environment itself."""
 _ANSWER_SECONDS = 30
 
@@ -28,7 +28,7 @@ class _RestCatalog(RestCatalog):  # type: ignore[misc]
         return session
 
 
-def catalog_called(name: str) -> Catalog:
+def open_named_catalog(name: str) -> Catalog:
     """Opens a configured catalog. Raises NotFound, suggesting similar names."""
     configured = Config()
     config = configured.get_catalog_config(name)
@@ -45,5 +45,7 @@ def catalog_called(name: str) -> Catalog:
 def storage_properties() -> dict[str, str]:
     """Returns the object storage region and endpoint from the AWS environment variables."""
     return {
-        name: os.environ[variable] for name, variable in _STORAGE.items() if variable in os.environ
+        name: os.environ[variable]
+        for name, variable in _STORAGE_ENV_VARS.items()
+        if variable in os.environ
     }

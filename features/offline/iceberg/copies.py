@@ -13,13 +13,13 @@ from pyiceberg.io import FileIO
 from pyiceberg.manifest import read_manifest_list
 from pyiceberg.table.snapshots import Snapshot
 
-from tondo.features.offline.iceberg.avro_paths import MANIFEST_PATH, edited
+from tondo.features.offline.iceberg.avro_paths import MANIFEST_PATH, edit_avro
 from tondo.features.offline.iceberg.files import files_below, remove
 
 FOLDER = "_published"
 
 
-class Copies:
+class ManifestCopies:
     """The manifest copies for the lake table at ``location``."""
 
     def __init__(self, io: FileIO, location: str) -> None:
@@ -29,9 +29,11 @@ class Copies:
 
     def snapshot(self, original: Snapshot) -> Snapshot:
         """Returns a snapshot that points to the copy of its manifest list."""
-        return original.model_copy(update={"manifest_list": self._place(original.manifest_list)})
+        return original.model_copy(
+            update={"manifest_list": self._copy_location(original.manifest_list)}
+        )
 
-    def _place(self, file: str) -> str:
+    def _copy_location(self, file: str) -> str:
         return f"{self.location}/metadata/{file.rpartition('/')[2]}"
 
     def write(self, snapshots: Iterable[Snapshot], latest: Snapshot | None = None) -> None:
@@ -43,7 +45,7 @@ class Copies:
                 copies = {manifest.manifest_path for manifest in manifests}
 
         def copy_manifest(manifest: str) -> str:
-            target = self._place(manifest)
+            target = self._copy_location(manifest)
             if target not in copies:
                 with self._io.new_input(manifest).open() as file:
                     self._write(target, bytes(file.read()))
@@ -51,10 +53,10 @@ class Copies:
             return target
 
         for snapshot in snapshots:
-            content = edited(
+            content = edit_avro(
                 self._io.new_input(snapshot.manifest_list), {MANIFEST_PATH: copy_manifest}
             )
-            self._write(self._place(snapshot.manifest_list), content)
+            self._write(self._copy_location(snapshot.manifest_list), content)
 
     def _write(self, location: str, content: bytes) -> None:
         with self._io.new_output(location).create(overwrite=True) as file:
@@ -70,4 +72,4 @@ class Copies:
         List ``files`` before computing ``needed``, so that none belongs to a newer snapshot. This
         also removes orphaned copies left by a killed process.
         """
-        remove(set(files) - {self._place(location) for location in needed})
+        remove(set(files) - {self._copy_location(location) for location in needed})

@@ -30,20 +30,25 @@ from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Snapshot, Summary
 
-from tondo.features.offline.iceberg.copies import Copies
-from tondo.features.offline.iceberg.files import KnownFiles, files_below, remove, written_by
-from tondo.features.offline.iceberg.heads import Heads
-from tondo.features.offline.lake import Erased, Matcher, OnStep
+from tondo.features.offline.iceberg.copies import ManifestCopies
+from tondo.features.offline.iceberg.files import (
+    ReferencedFiles,
+    files_below,
+    files_written_by,
+    remove,
+)
+from tondo.features.offline.iceberg.heads import MetadataStore
+from tondo.features.offline.lake import EraseResult, Matcher, OnStep
 from tondo.features.system.lake_files import sync
 
-Read: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
+DataFileReader: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
 """Reads the given columns of a data file, or all columns for None."""
 
 
 class Erasure:
     """Erases rows from one table. The caller must hold the table's exclusive lock."""
 
-    def __init__(self, heads: Heads, name: str, report: OnStep) -> None:
+    def __init__(self, heads: MetadataStore, name: str, report: OnStep) -> None:
         self._heads = heads
         self._table = heads.load(name)
         self._report = report
@@ -53,7 +58,7 @@ class Erasure:
         self._replaced: dict[str, list[DataFile]] = {}
         self._manifests: dict[str, ManifestFile | None] = {}
 
-    def run(self, columns: Sequence[str], matches: Matcher, read: Read) -> Erased:
+    def run(self, columns: Sequence[str], matches: Matcher, read: DataFileReader) -> EraseResult:
         """Removes the rows; raises Conflict if another process commits meanwhile."""
         self._report("look")
         files = {entry.data_file.file_path: entry.data_file for entry in self._entries()}
@@ -67,11 +72,11 @@ class Erasure:
         if masks:
             self._report("rewrite")
             for path, mask in masks.items():
-                self._replaced[path] = self._rewritten(read(files[path], None), mask)
-            table = self._renewed()
+                self._replaced[path] = self._rewrite_data_file(read(files[path], None), mask)
+            table = self._rewrite_metadata()
         self._report("sweep")
         removed = _sweep(table)
-        return Erased(rows, len(files), len(removed), sum(removed))
+        return EraseResult(rows, len(files), len(removed), sum(removed))
 
     def _entries(self) -> Iterable[ManifestEntry]:
         """The data files of every snapshot; some may be repeated."""
@@ -82,7 +87,7 @@ class Erasure:
                     seen.add(manifest.manifest_path)
                     yield from manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
 
-    def _rewritten(self, rows: pa.Table, mask: Any) -> list[DataFile]:
+    def _rewrite_data_file(self, rows: pa.Table, mask: Any) -> list[DataFile]:
         remaining = rows.filter(pc.invert(mask))
         if not remaining.num_rows:
             return []
@@ -91,28 +96,28 @@ class Erasure:
             _dataframe_to_data_files(table.metadata, remaining, table.io, self._id, self._numbers)
         )
 
-    def _renewed(self) -> Table:
+    def _rewrite_metadata(self) -> Table:
         """Writes new manifests and metadata, and points the catalog to them."""
         old: TableMetadata = self._table.metadata
-        snapshots = [self._renewed_snapshot(snapshot) for snapshot in old.snapshots]
+        snapshots = [self._rewrite_snapshot(snapshot) for snapshot in old.snapshots]
         new = old.model_copy(update={"snapshots": snapshots, "metadata_log": []})
-        return self._heads.replace(self._table, new, self._ready)
+        return self._heads.replace(self._table, new, self._before_commit)
 
-    def _ready(self, location: str) -> None:
-        sync([*written_by(self._table.location(), self._id), location])
+    def _before_commit(self, location: str) -> None:
+        sync([*files_written_by(self._table.location(), self._id), location])
         self._report("commit")
 
-    def _new(self, name: str) -> str:
+    def _metadata_location(self, name: str) -> str:
         """The location of a new metadata file."""
         return f"{self._table.location()}/metadata/{name}"
 
-    def _renewed_snapshot(self, snapshot: Snapshot) -> Snapshot:
+    def _rewrite_snapshot(self, snapshot: Snapshot) -> Snapshot:
         old = snapshot.manifests(self._table.io)
-        renewed = (self._renewed_manifest(manifest) for manifest in old)
+        renewed = (self._rewrite_manifest(manifest) for manifest in old)
         new = [manifest for manifest in renewed if manifest is not None]
         if [m.manifest_path for m in new] == [m.manifest_path for m in old]:
             return snapshot
-        location = self._new(f"snap-{snapshot.snapshot_id}-0-{self._id}.avro")
+        location = self._metadata_location(f"snap-{snapshot.snapshot_id}-0-{self._id}.avro")
         with write_manifest_list(
             format_version=self._table.metadata.format_version,
             output_file=self._table.io.new_output(location),
@@ -123,28 +128,28 @@ class Erasure:
         ) as writer:
             writer.add_manifests(new)
         return snapshot.model_copy(
-            update={"manifest_list": location, "summary": self._counted(snapshot, new)}
+            update={"manifest_list": location, "summary": self._recount_summary(snapshot, new)}
         )
 
-    def _renewed_manifest(self, manifest: ManifestFile) -> ManifestFile | None:
+    def _rewrite_manifest(self, manifest: ManifestFile) -> ManifestFile | None:
         """The manifest if none of its files changed, else a new one; None if nothing is left."""
         path = manifest.manifest_path
         if path not in self._manifests:
             entries = manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
             if any(entry.data_file.file_path in self._replaced for entry in entries):
-                self._manifests[path] = self._written(manifest, entries)
+                self._manifests[path] = self._write_manifest(manifest, entries)
             else:
                 self._manifests[path] = manifest
         return self._manifests[path]
 
-    def _written(
+    def _write_manifest(
         self, manifest: ManifestFile, entries: Sequence[ManifestEntry]
     ) -> ManifestFile | None:
-        new_entries = [new for entry in entries for new in self._renewed_entries(entry)]
+        new_entries = [new for entry in entries for new in self._rewrite_entry(entry)]
         if not new_entries:
             return None
         table = self._table
-        location = self._new(f"{self._id}-m{next(self._numbers)}.avro")
+        location = self._metadata_location(f"{self._id}-m{next(self._numbers)}.avro")
         with write_manifest(
             format_version=table.metadata.format_version,
             spec=table.specs()[manifest.partition_spec_id],
@@ -160,7 +165,7 @@ class Erasure:
         new_manifest.min_sequence_number = manifest.min_sequence_number
         return new_manifest
 
-    def _renewed_entries(self, entry: ManifestEntry) -> list[ManifestEntry]:
+    def _rewrite_entry(self, entry: ManifestEntry) -> list[ManifestEntry]:
         files = self._replaced.get(entry.data_file.file_path, [entry.data_file])
         return [
             ManifestEntry.from_args(
@@ -173,7 +178,9 @@ class Erasure:
             for file in files
         ]
 
-    def _counted(self, snapshot: Snapshot, manifests: Sequence[ManifestFile]) -> Summary | None:
+    def _recount_summary(
+        self, snapshot: Snapshot, manifests: Sequence[ManifestFile]
+    ) -> Summary | None:
         """The snapshot's summary with the new counts."""
         summary = snapshot.summary
         if summary is None:
@@ -193,8 +200,8 @@ class Erasure:
 
 def _sweep(table: Table) -> list[int]:
     """Removes a table's files that its metadata does not reference; returns their sizes."""
-    copies = Copies(table.io, table.location())
-    copied, needed = copies.files(), KnownFiles(table.io)(table)
+    copies = ManifestCopies(table.io, table.location())
+    copied, needed = copies.files(), ReferencedFiles(table.io)(table)
     copies.remove(copied, needed)
     unneeded = {
         location: file.size

@@ -52,12 +52,12 @@ def remove(locations: Iterable[str]) -> None:
             files.delete_file(path)
 
 
-def written_by(folder: str, write_id: object) -> Iterator[str]:
+def files_written_by(folder: str, write_id: object) -> Iterator[str]:
     """Yields the files under ``folder`` that the given write created."""
     return (location for location in files_below(folder) if str(write_id) in location)
 
 
-class KnownFiles:
+class ReferencedFiles:
     """Finds the files that metadata references; reads each manifest only once."""
 
     def __init__(self, io: FileIO) -> None:
@@ -71,15 +71,17 @@ class KnownFiles:
         files = {table.metadata_location, *(log.metadata_file for log in metadata.metadata_log)}
         for snapshot in metadata.snapshots:
             files.add(snapshot.manifest_list)
-            files.update(*(self._of(manifest) for manifest in self._listed(snapshot)))
+            files.update(
+                *(self._manifest_files(manifest) for manifest in self._list_manifests(snapshot))
+            )
         return files
 
-    def _listed(self, snapshot: Snapshot) -> Iterable[ManifestFile]:
+    def _list_manifests(self, snapshot: Snapshot) -> Iterable[ManifestFile]:
         if snapshot.manifest_list not in self._lists:
             self._lists[snapshot.manifest_list] = snapshot.manifests(self._io)
         return self._lists[snapshot.manifest_list]
 
-    def _of(self, manifest: ManifestFile) -> frozenset[str]:
+    def _manifest_files(self, manifest: ManifestFile) -> frozenset[str]:
         path = manifest.manifest_path
         if path not in self._manifests:
             entries = manifest.fetch_manifest_entry(self._io, discard_deleted=False)
@@ -88,20 +90,22 @@ class KnownFiles:
         return self._manifests[path]
 
 
-_DISK = "Check the disk and its permissions."
-_STORAGE = "Check storage.url, the credentials and the network, and try again."
+_DISK_HINT = "Check the disk and its permissions."
+_STORAGE_HINT = "Check storage.url, the credentials and the network, and try again."
 """The hint for errors without an errno, which PyArrow raises for object storage."""
 
 
 @contextmanager
-def telling(what: str) -> Iterator[None]:
+def translate_storage_errors(what: str) -> Iterator[None]:
     """Converts storage errors to Tondo errors. ``what`` names the data being accessed."""
     try:
         yield
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise _full(what) from error
-        raise Unavailable(f"{what}: {error}", _DISK if error.errno else _STORAGE) from error
+            raise _disk_full_error(what) from error
+        raise Unavailable(
+            f"{what}: {error}", _DISK_HINT if error.errno else _STORAGE_HINT
+        ) from error
     except CommitFailedException as error:
         raise Conflict(f"{what}: other processes kept committing", "Use one committer.") from error
     except Exception as error:
@@ -109,11 +113,11 @@ def telling(what: str) -> Iterator[None]:
         if cause is None:
             raise
         if "full" in str(cause):
-            raise _full(what) from error
+            raise _disk_full_error(what) from error
         raise Unavailable(f"the lake's catalog failed: {cause}", "Try again.") from error
 
 
-def _full(what: str) -> Unavailable:
+def _disk_full_error(what: str) -> Unavailable:
     return Unavailable(
         f"no space left on the disk while writing {what}; nothing was added",
         "Free some space, or set TONDO_HOME to a folder on a larger disk, and try again.",

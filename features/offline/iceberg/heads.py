@@ -29,15 +29,15 @@ from sqlalchemy import ColumnElement, select, update
 from tondo.features.offline.iceberg.files import LakeIO, remove
 from tondo.features.offline.iceberg.metadata import NO_LISTS, StoredMetadata
 
-PREVIOUS = 20
+MAX_PREVIOUS_VERSIONS = 20
 """The number of old metadata files to retain, because readers may still use them."""
-_TABLES = 64
+_MAX_CACHED_TABLES = 64
 
 _latest: dict[str, tuple[str, StoredMetadata]] = {}
 """The most recently used metadata file and its content, by metadata folder."""
 
 
-class Heads:
+class MetadataStore:
     """Loads and commits the metadata of a catalog's tables."""
 
     def __init__(self, catalog: SqlCatalog) -> None:
@@ -81,9 +81,13 @@ class Heads:
         stamp = table.metadata.last_updated_ms
         last = MetadataLogEntry(metadata_file=table.metadata_location, timestamp_ms=stamp)
         log = [*new.metadata_log, last]
-        self.replace(table, new.model_copy(update={"metadata_log": log[-PREVIOUS:]}), before_commit)
+        self.replace(
+            table,
+            new.model_copy(update={"metadata_log": log[-MAX_PREVIOUS_VERSIONS:]}),
+            before_commit,
+        )
         with suppress(OSError):  # a later sweep removes them
-            remove(entry.metadata_file for entry in log[:-PREVIOUS])
+            remove(entry.metadata_file for entry in log[:-MAX_PREVIOUS_VERSIONS])
 
     def replace(
         self, table: Table, new: TableMetadata, ready: Callable[[str], None] = lambda _: None
@@ -102,17 +106,17 @@ class Heads:
             for part in stored.content():
                 file.write(part)
         ready(location)
-        if not self._moved(table, location):
+        if not self._swap_location(table, location):
             remove([location])
             raise CommitFailedException(f"{table.name()} was updated by another process")
-        _remember(location, stored)
+        _cache_metadata(location, stored)
         return self._table(table.name(), location, stored)
 
     def stored(self, table: Table) -> StoredMetadata:
         """Returns a table's parsed metadata file."""
         return self._read(table.metadata_location)
 
-    def _moved(self, table: Table, location: str) -> bool:
+    def _swap_location(self, table: Table, location: str) -> bool:
         former = table.metadata_location
         change = (
             update(IcebergTables)
@@ -137,14 +141,14 @@ class Heads:
         stored = StoredMetadata.parse(
             self.content(location), cached[1].lists if cached else NO_LISTS
         )
-        _remember(location, stored)
+        _cache_metadata(location, stored)
         return stored
 
     def _table(self, identifier: tuple[str, ...], location: str, stored: StoredMetadata) -> Table:
         return Table(identifier, stored.metadata, location, self._io, self._catalog)
 
 
-class Change(Transaction):  # type: ignore[misc]
+class MetadataTransaction(Transaction):  # type: ignore[misc]
     """Updates of a table's metadata, to be committed by ``Heads.commit``.
 
     PyIceberg searches all snapshots several times for each update, so it is given only the latest.
@@ -152,7 +156,7 @@ class Change(Transaction):  # type: ignore[misc]
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
-        self._latest = list(filter(None, [latest_of(table.metadata)]))
+        self._latest = list(filter(None, [current_snapshot_of(table.metadata)]))
         self._changed = table.metadata.model_copy(
             update={"snapshots": self._latest, "snapshot_log": []}
         )
@@ -179,16 +183,16 @@ class Change(Transaction):  # type: ignore[misc]
         return self
 
 
-def latest_of(metadata: TableMetadata) -> Snapshot | None:
+def current_snapshot_of(metadata: TableMetadata) -> Snapshot | None:
     """The current snapshot, which is usually the last one."""
     current = metadata.current_snapshot_id
     return next((s for s in reversed(metadata.snapshots) if s.snapshot_id == current), None)
 
 
-def _remember(location: str, stored: StoredMetadata) -> None:
+def _cache_metadata(location: str, stored: StoredMetadata) -> None:
     _latest.pop(_folder(location), None)
     _latest[_folder(location)] = location, stored
-    while len(_latest) > _TABLES:
+    while len(_latest) > _MAX_CACHED_TABLES:
         with suppress(KeyError, RuntimeError):  # another thread does the same
             del _latest[next(iter(_latest))]
 

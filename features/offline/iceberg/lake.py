@@ -29,55 +29,72 @@ from sqlalchemy import delete, event, insert, select
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.erasure import Erasure
-from tondo.features.offline.iceberg.files import LakeIO, database_error, remove, telling, written_by
+from tondo.features.offline.iceberg.files import (
+    LakeIO,
+    database_error,
+    files_written_by,
+    remove,
+    translate_storage_errors,
+)
 from tondo.features.offline.iceberg.footprints import read_footprint
-from tondo.features.offline.iceberg.heads import PREVIOUS, Change, Heads, latest_of
-from tondo.features.offline.iceberg.locks import DatabaseLocks, FileLocks, Locks
+from tondo.features.offline.iceberg.heads import (
+    MAX_PREVIOUS_VERSIONS,
+    MetadataStore,
+    MetadataTransaction,
+    current_snapshot_of,
+)
+from tondo.features.offline.iceberg.locks import DatabaseLocks, FileLocks, TableLocks
 from tondo.features.offline.iceberg.metadata import summary_of
 from tondo.features.offline.iceberg.publishing import Publisher
 from tondo.features.offline.iceberg.relocation import relocate
-from tondo.features.offline.iceberg.rewriting import Exchange, compacted, replaced
+from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
 from tondo.features.offline.iceberg.snapshots import expire
 from tondo.features.offline.iceberg.tables import (
     as_stored,
-    bucketed,
     iceberg_schema,
     partition_spec,
-    pushed,
+    pushdown_filter,
     sort_order,
     spec_of,
+    split_by_bucket,
 )
 from tondo.features.offline.lake import (
     ArrowRows,
     Condition,
-    Erased,
+    EraseResult,
     History,
     Matcher,
     OnStep,
     TableInfo,
     TableSpec,
+    check_digest_is_new,
     check_operators,
-    matching,
+    filter_rows,
     next_summary,
-    refuse_repeated,
     unknown_snapshot,
     unknown_table,
 )
-from tondo.features.offline.lake_place import CATALOG, LakePlace
+from tondo.features.offline.lake_place import CATALOG, LakeLocation
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.offline.upkeep import Compacted, Freed, Replaced, Span, Verdict
+from tondo.features.offline.upkeep import (
+    CleanupResult,
+    ColumnSpan,
+    CompactionResult,
+    ReplaceResult,
+    RetentionPlan,
+)
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.lake_files import file_system, is_local
 from tondo.features.system.storage import copy_all
 
-PATIENCE_SECONDS = 60.0
+COMMIT_TIMEOUT_S = 60.0
 """How long an append retries while other processes commit to the same table."""
 
 _PROPERTIES = {
     "commit.manifest-merge.enabled": "true",
     "commit.manifest.min-count-to-merge": "50",
     "write.metadata.delete-after-commit.enabled": "true",
-    "write.metadata.previous-versions-max": str(PREVIOUS),
+    "write.metadata.previous-versions-max": str(MAX_PREVIOUS_VERSIONS),
 }
 
 
@@ -115,18 +132,18 @@ class IcebergLake:
 
     def __init__(
         self,
-        root: str | Path | LakePlace,
+        root: str | Path | LakeLocation,
         clock: Clock | None = None,
         moved: Callable[[str], None] = lambda former: None,
     ) -> None:
-        self.place = LakePlace.of(root)
+        self.place = LakeLocation.of(root)
         self._clock = clock or SystemClock()
-        with telling(f"the lake at {self.place.tables}"):
+        with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)
             self._catalog = _open_catalog(self.place)
-            self._heads = Heads(self._catalog)
+            self._heads = MetadataStore(self._catalog)
             database = self.place.database
-            self._locks: Locks = (
+            self._locks: TableLocks = (
                 DatabaseLocks(database) if database else FileLocks(self.place.folder / "locks")
             )
             relocate(self.place, self._catalog.engine, self._locks, moved)
@@ -141,7 +158,7 @@ class IcebergLake:
 
     def create(self, table: TableSpec) -> None:
         """Creates a table, or adds missing columns; raises Conflict if a type differs."""
-        with telling(table.name):
+        with translate_storage_errors(table.name):
             if not self._catalog.table_exists(table.name):
                 namespace = table.name.rpartition(".")[0]
                 self._catalog.create_namespace_if_not_exists(namespace)
@@ -162,7 +179,7 @@ class IcebergLake:
         current = self._table(table.name)
         fields = spec_of(table.name, current).lacking(as_stored(table))
         if len(fields):
-            change = Change(current)
+            change = MetadataTransaction(current)
             with change.update_schema() as update:
                 update.union_by_name(iceberg_schema(TableSpec(table.name, fields)))
             with self.writing(table.name), suppress(CommitFailedException):
@@ -178,7 +195,7 @@ class IcebergLake:
         summary: Mapping[str, str] | None = None,
     ) -> int:
         """Adds rows as one snapshot, sorted and bucketed, and returns its id."""
-        self._refuse_repeated(self._table(name), digest)
+        self._check_digest_is_new(self._table(name), digest)
         with self.writing(name):
             return self.commit(name, [self.stage(name, data)], digest=digest, summary=summary)
 
@@ -191,11 +208,11 @@ class IcebergLake:
 
     def erase(
         self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
-    ) -> Erased:
+    ) -> EraseResult:
         """Removes rows from every snapshot, as if they had never been appended."""
         spec_of(name, self._table(name)).checked(columns)
-        with self._locks.erasing(name), telling(name):
-            erasure = Erasure(self._heads, name, told or _silent)
+        with self._locks.erasing(name), translate_storage_errors(name):
+            erasure = Erasure(self._heads, name, told or _ignore_step)
 
             def read(data: DataFile, columns: Sequence[str] | None) -> pa.Table:
                 return self.read(name, [_lake_file(name, 0, data)], columns=columns)
@@ -208,13 +225,13 @@ class IcebergLake:
 
     def versions(self) -> dict[str, str]:
         """The location of each table's metadata."""
-        with telling("the lake's tables"):
+        with translate_storage_errors("the lake's tables"):
             return self._heads.locations()
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
         """The table's size and loads; only the snapshots after ``known`` are parsed."""
         try:
-            with telling(name):
+            with translate_storage_errors(name):
                 location = self._heads.location(name)
                 return read_footprint(self._heads.content(location), location, known)
         except NoSuchTableError:
@@ -240,22 +257,22 @@ class IcebergLake:
         *,
         digest: str = "",
         summary: Mapping[str, str] | None = None,
-    ) -> Replaced:
+    ) -> ReplaceResult:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
         with self._locks.rewriting(name, patient=True):
-            return replaced(self, name, where, data, digest, summary or {})
+            return replace_rows(self, name, where, data, digest, summary or {})
 
-    def compact(self, name: str, told: OnStep | None = None) -> Compacted:
+    def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
         """Merges the small files of each bucket."""
         with self._locks.rewriting(name):
-            return compacted(self, name, told or _silent)
+            return compact_table(self, name, told or _ignore_step)
 
     def retain(
-        self, name: str, verdict: Verdict, unfinished: int, told: OnStep | None = None
-    ) -> Freed:
+        self, name: str, verdict: RetentionPlan, unfinished: int, told: OnStep | None = None
+    ) -> CleanupResult:
         """Sets tags, expires snapshots, and removes every file that no snapshot needs."""
-        with self._locks.rewriting(name), telling(name):
-            return expire(self._heads, self._locks, name, verdict, unfinished, told or _silent)
+        with self._locks.rewriting(name), translate_storage_errors(name):
+            return expire(self._heads, self._locks, name, verdict, unfinished, told or _ignore_step)
 
     def stage(self, name: str, data: ArrowRows, write_id: uuid.UUID | None = None) -> StagedFiles:
         """Writes rows to files that are not visible until they are committed.
@@ -267,9 +284,9 @@ class IcebergLake:
         write_id, counter = write_id or uuid.uuid4(), itertools.count()
         files: list[DataFile] = []
         try:
-            with telling(name):
+            with translate_storage_errors(name):
                 for rows in [data] if isinstance(data, pa.Table) else data:
-                    for part in bucketed(spec, spec.conform(rows)):
+                    for part in split_by_bucket(spec, spec.conform(rows)):
                         files += _dataframe_to_data_files(
                             table.metadata, part, table.io, write_id, counter
                         )
@@ -291,9 +308,9 @@ class IcebergLake:
 
         If that fails, removes the staged files.
         """
-        deadline = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + COMMIT_TIMEOUT_S
         try:
-            with telling(name):
+            with translate_storage_errors(name):
                 for attempt in itertools.count():
                     try:
                         return self._try_commit(name, staged, digest, summary or {}, instead_of)
@@ -315,12 +332,12 @@ class IcebergLake:
         instead_of: Sequence[DataFile],
     ) -> int:
         table = self._table(name)
-        self._refuse_repeated(table, digest)
-        before = summary_of(latest_of(table.metadata))
+        self._check_digest_is_new(table, digest)
+        before = summary_of(current_snapshot_of(table.metadata))
         properties = next_summary(before, summary, digest, self._clock.now())
-        change = Change(table)
+        change = MetadataTransaction(table)
         update = change.update_snapshot(snapshot_properties=properties)
-        with Exchange(change, properties) if instead_of else update.merge_append() as snapshot:
+        with FileSwap(change, properties) if instead_of else update.merge_append() as snapshot:
             for file in instead_of:
                 snapshot.delete_data_file(file)
             for file in itertools.chain.from_iterable(group.files for group in staged):
@@ -332,9 +349,9 @@ class IcebergLake:
             raise
         return int(snapshot.snapshot_id)
 
-    def _refuse_repeated(self, table: Table, digest: str) -> None:
+    def _check_digest_is_new(self, table: Table, digest: str) -> None:
         if digest:
-            refuse_repeated(".".join(table.name()), self._heads.stored(table).digests, digest)
+            check_digest_is_new(".".join(table.name()), self._heads.stored(table).digests, digest)
 
     def discard(self, name: str, staged: Sequence[StagedFiles]) -> None:
         """Removes staged files, unless they turn out to be committed."""
@@ -362,14 +379,16 @@ class IcebergLake:
         check_operators(where)
         spec_of(name, table).checked([condition.column for condition in where])
         if snapshot is None:
-            latest = latest_of(table.metadata)
+            latest = current_snapshot_of(table.metadata)
             if latest is None:
                 return []
             snapshot = latest.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
             raise unknown_snapshot(name, snapshot)
-        with telling(name):
-            tasks = list(table.scan(row_filter=pushed(where), snapshot_id=snapshot).plan_files())
+        with translate_storage_errors(name):
+            tasks = list(
+                table.scan(row_filter=pushdown_filter(where), snapshot_id=snapshot).plan_files()
+            )
         data = sorted((task.file for task in tasks), key=lambda file: str(file.file_path))
         return [_lake_file(name, snapshot, file) for file in data]
 
@@ -409,9 +428,9 @@ class IcebergLake:
                     counts.nulls[column] += nulls or 0
         return counts
 
-    def spans(self, name: str, column: str) -> list[Span]:
+    def spans(self, name: str, column: str) -> list[ColumnSpan]:
         """Returns each data file's row count and value range for a column."""
-        return [Span(file.rows, *span) for file, *span in self.ranges(name, column)]
+        return [ColumnSpan(file.rows, *span) for file, *span in self.ranges(name, column)]
 
     def read(
         self,
@@ -429,20 +448,22 @@ class IcebergLake:
         schema = pa.schema([spec.schema.field(column) for column in read])
         if not files or not read:
             return schema.empty_table().select(names)
-        with telling(name):
-            scan = ArrowScan(table.metadata, table.io, table.schema().select(*read), pushed(where))
+        with translate_storage_errors(name):
+            scan = ArrowScan(
+                table.metadata, table.io, table.schema().select(*read), pushdown_filter(where)
+            )
             try:
                 rows = scan.to_table([FileScanTask(file.data) for file in files])
             except (pa.ArrowInvalid, OSError) as error:
                 if isinstance(error, pa.ArrowInvalid) or is_local(table.location()):
                     check_readable(table.io, (file.data.file_path for file in files))
                 raise
-        return matching(rows.select(read).cast(schema), where).select(names)
+        return filter_rows(rows.select(read).cast(schema), where).select(names)
 
     def describe(self, name: str) -> TableInfo:
         """The table's current columns, rows and snapshot."""
         table = self._table(name)
-        latest = latest_of(table.metadata)
+        latest = current_snapshot_of(table.metadata)
         spec = spec_of(name, table)
         if latest is None:
             return TableInfo(spec, 0, None)
@@ -454,7 +475,7 @@ class IcebergLake:
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
         """Returns a snapshot's summary, falling back to the latest snapshot."""
         table = self._table(name)
-        state = table.snapshot_by_id(snapshot) or latest_of(table.metadata)
+        state = table.snapshot_by_id(snapshot) or current_snapshot_of(table.metadata)
         return {} if state is None else summary_of(state)
 
     def publisher(self, catalog: str, prefix: str) -> Publisher:
@@ -467,13 +488,13 @@ class IcebergLake:
 
     def _table(self, name: str) -> Table:
         try:
-            with telling(name):
+            with translate_storage_errors(name):
                 return self._heads.load(name)
         except NoSuchTableError:
             raise unknown_table(name, self.tables()) from None
 
 
-def _open_catalog(location: LakePlace) -> SqlCatalog:
+def _open_catalog(location: LakeLocation) -> SqlCatalog:
     properties = {
         "uri": location.database or f"sqlite:///{location.folder}/{CATALOG}?timeout=30",
         "warehouse": location.tables,
@@ -487,16 +508,16 @@ def _open_catalog(location: LakePlace) -> SqlCatalog:
             raise
         catalog = SqlCatalog("tondo", **properties)  # another process was creating it
     if location.database:
-        event.listen(catalog.engine, "checkout", _prepare_nothing)
+        event.listen(catalog.engine, "checkout", _disable_prepared_statements)
     return catalog
 
 
-def _prepare_nothing(connection: Any, *args: Any) -> None:
+def _disable_prepared_statements(connection: Any, *args: Any) -> None:
     """Disables prepared statements, because poolers share sessions between clients."""
     connection.prepare_threshold = None
 
 
-def _silent(step: str) -> None:
+def _ignore_step(step: str) -> None:
     return None
 
 
@@ -520,16 +541,16 @@ def _range(data: DataFile, field: int) -> tuple[int, int]:
 
 def _remove(table: Table, write_ids: Sequence[str]) -> None:
     for write_id in write_ids:
-        remove(written_by(f"{table.location()}/data", write_id))
+        remove(files_written_by(f"{table.location()}/data", write_id))
 
 
-_CATALOG = (IcebergNamespaceProperties.__table__, IcebergTables.__table__)
+_CATALOG_TABLES = (IcebergNamespaceProperties.__table__, IcebergTables.__table__)
 
 
-def copy_lake(lake: IcebergLake, destination: LakePlace, report: OnStep) -> None:
+def copy_lake(lake: IcebergLake, destination: LakeLocation, report: OnStep) -> None:
     """Copies a lake to ``destination``, replacing the tables there. Stop all writers first."""
     target = IcebergLake(destination)
-    with telling(f"the lake at {destination.tables}"), lake.keeping_files():
+    with translate_storage_errors(f"the lake at {destination.tables}"), lake.keeping_files():
         for name in lake.tables():
             report(name)
             folder = name.replace(".", "/")
@@ -539,7 +560,7 @@ def copy_lake(lake: IcebergLake, destination: LakePlace, report: OnStep) -> None
                 target_files.create_dir(target_folder)
             copy_all(files, source_folder, target_files, target_folder)
         with lake._catalog.engine.connect() as source, target._catalog.engine.begin() as copy:
-            for table in _CATALOG:
+            for table in _CATALOG_TABLES:
                 rows = [dict(row) for row in source.execute(select(table)).mappings()]
                 copy.execute(delete(table))
                 if rows:

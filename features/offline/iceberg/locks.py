@@ -24,7 +24,7 @@ from sqlalchemy.exc import DBAPIError
 
 from tondo.features.errors import Conflict
 
-_PATIENT = """
+_SESSION_SETTINGS = """
 SET LOCAL idle_in_transaction_session_timeout = 0;
 SET LOCAL tcp_keepalives_idle = 20;
 SET LOCAL tcp_keepalives_interval = 10;
@@ -33,7 +33,7 @@ SET LOCAL tcp_keepalives_count = 3;
 """Allows locks to be held for hours, but detects a dead client within a minute."""
 
 
-class Locks(ABC):
+class TableLocks(ABC):
     """The locks of one lake."""
 
     @abstractmethod
@@ -80,14 +80,14 @@ class Locks(ABC):
         return self._acquire("@relocating", exclusive=True)
 
     @contextmanager
-    def letting_go(self, name: str, snapshots: Collection[int]) -> Iterator[frozenset[int]]:
+    def expiring(self, name: str, snapshots: Collection[int]) -> Iterator[frozenset[int]]:
         """Yields the snapshots that have no reader, and blocks new readers until exit."""
         with self._acquire(f"{name}@letting-go", exclusive=True):
             by_lock_name = {f"{name}@{snapshot}": snapshot for snapshot in snapshots}
             yield frozenset(by_lock_name[free] for free in self._find_unlocked(by_lock_name))
 
 
-class FileLocks(Locks):
+class FileLocks(TableLocks):
     """Locked files in a folder that all processes share."""
 
     def __init__(self, folder: Path) -> None:
@@ -121,7 +121,7 @@ class FileLocks(Locks):
         return False
 
 
-class DatabaseLocks(Locks):
+class DatabaseLocks(TableLocks):
     """PostgreSQL advisory locks, each held by a separate transaction.
 
     Poolers such as PgBouncer may lend a session to others, but not within a transaction.
@@ -134,14 +134,14 @@ class DatabaseLocks(Locks):
     def _acquire(self, name: str, *, exclusive: bool, conflict: str = "") -> Iterator[None]:
         kind = f"pg_{'try_' if conflict else ''}advisory_xact_lock{'' if exclusive else '_shared'}"
         with self._transaction() as connection:
-            connection.execute(text(_PATIENT))
-            is_free = connection.execute(select(getattr(func, kind)(_number(name)))).scalar()
+            connection.execute(text(_SESSION_SETTINGS))
+            is_free = connection.execute(select(getattr(func, kind)(_lock_id(name)))).scalar()
             if is_free is False:
                 raise _conflict(conflict)
             yield
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
-        numbers = {_number(name): name for name in names}
+        numbers = {_lock_id(name): name for name in names}
         query = text(
             "SELECT number FROM unnest(CAST(:numbers AS bigint[])) AS number WHERE CASE"
             " WHEN pg_try_advisory_lock(number) THEN pg_advisory_unlock(number) ELSE false END"
@@ -160,7 +160,7 @@ class DatabaseLocks(Locks):
                 connection.close()
 
 
-def _number(name: str) -> int:
+def _lock_id(name: str) -> int:
     """Hashes a lock name to the integer id that PostgreSQL requires."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big", signed=True)
 

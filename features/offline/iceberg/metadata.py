@@ -22,34 +22,34 @@ from tondo.features.offline.lake import (
     KIND,
     REMOVED,
     REPEATED,
+    ExpiredSnapshots,
     History,
-    Past,
     Snapshot,
     digests_of,
 )
 
-_LONG = {"snapshots": "snapshots", "snapshot-log": "snapshot_log"}
+_GROWING_LISTS = {"snapshots": "snapshots", "snapshot-log": "snapshot_log"}
 """The lists that grow with each commit: their names in JSON, and as attributes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class SerializedList:
     """The items of a list, their JSON without the brackets, and the digests in snapshots."""
 
     items: list[Any]
     text: bytes = b""
     digests: frozenset[str] = frozenset()
 
-    def extend(self, items: list[Any], text: bytes) -> Listed:
+    def extend(self, items: list[Any], text: bytes) -> SerializedList:
         """Returns a copy of this list with ``items`` appended."""
         summaries = (summary_of(item) for item in items if isinstance(item, IcebergSnapshot))
         digests = {digest for summary in summaries for digest in digests_of(summary)}
         whole = b",".join(filter(None, [self.text, text]))
-        return Listed([*self.items, *items], whole, self.digests | digests)
+        return SerializedList([*self.items, *items], whole, self.digests | digests)
 
 
-Lists: TypeAlias = Mapping[str, Listed]
-NO_LISTS: Lists = dict.fromkeys(_LONG, Listed([]))
+SerializedLists: TypeAlias = Mapping[str, SerializedList]
+NO_LISTS: SerializedLists = dict.fromkeys(_GROWING_LISTS, SerializedList([]))
 
 
 @dataclass(frozen=True)
@@ -57,10 +57,10 @@ class StoredMetadata:
     """Metadata, and the JSON of its long lists."""
 
     metadata: TableMetadata
-    lists: Lists
+    lists: SerializedLists
 
     @classmethod
-    def parse(cls, content: bytes, earlier: Lists) -> StoredMetadata:
+    def parse(cls, content: bytes, earlier: SerializedLists) -> StoredMetadata:
         """Parses a metadata file, reusing the ``earlier`` lists from a previous file."""
         prefixes = {}
         for name, cached in earlier.items():
@@ -74,19 +74,19 @@ class StoredMetadata:
             name: prefixes.get(name, NO_LISTS[name]).extend(
                 getattr(metadata, attribute), orjson.dumps(data.get(name, []))[1:-1]
             )
-            for name, attribute in _LONG.items()
+            for name, attribute in _GROWING_LISTS.items()
         }
-        full_lists = {_LONG[name]: cached.items for name, cached in lists.items()}
+        full_lists = {_GROWING_LISTS[name]: cached.items for name, cached in lists.items()}
         return cls(metadata.model_copy(update=full_lists), lists)
 
     @classmethod
-    def of(cls, metadata: TableMetadata, earlier: Lists) -> StoredMetadata:
+    def of(cls, metadata: TableMetadata, earlier: SerializedLists) -> StoredMetadata:
         """Prepares new metadata for writing, reusing the ``earlier`` lists."""
-        return cls(metadata, dict(_grown(metadata, earlier)))
+        return cls(metadata, dict(_extend_lists(metadata, earlier)))
 
     def content(self) -> Iterator[bytes]:
         """The parts of the metadata file."""
-        empty = self.metadata.model_copy(update={name: [] for name in _LONG.values()})
+        empty = self.metadata.model_copy(update={name: [] for name in _GROWING_LISTS.values()})
         rest = empty.model_dump_json().encode()
         for name in sorted(self.lists, key=lambda name: rest.index(_opening(name))):
             before, opening, rest = rest.partition(_opening(name))
@@ -104,8 +104,10 @@ class StoredMetadata:
         return history_of(self.metadata)
 
 
-def _grown(metadata: TableMetadata, earlier: Lists) -> Iterator[tuple[str, Listed]]:
-    for name, attribute in _LONG.items():
+def _extend_lists(
+    metadata: TableMetadata, earlier: SerializedLists
+) -> Iterator[tuple[str, SerializedList]]:
+    for name, attribute in _GROWING_LISTS.items():
         items, prefix = getattr(metadata, attribute), earlier[name]
         if items[: len(prefix.items)] != prefix.items:
             prefix = NO_LISTS[name]
@@ -165,22 +167,22 @@ def snapshot_of(
     )
 
 
-def past_of(metadata: TableMetadata) -> Past:
+def past_of(metadata: TableMetadata) -> ExpiredSnapshots:
     """Returns the table's record of expired snapshots."""
-    return past_in(metadata.properties)
+    return parse_past(metadata.properties)
 
 
-def past_in(properties: Mapping[str, str]) -> Past:
+def parse_past(properties: Mapping[str, str]) -> ExpiredSnapshots:
     """The record of removed snapshots in a table's properties."""
     text = properties.get(PAST)
     if text is None:
-        return Past()
+        return ExpiredSnapshots()
     data = orjson.loads(text)
     until = {int(id): end for id, end in data["until"].items()}
-    return Past(data["begun"], until, frozenset(data["digests"]))
+    return ExpiredSnapshots(data["begun"], until, frozenset(data["digests"]))
 
 
-def written(past: Past) -> str:
+def serialize_past(past: ExpiredSnapshots) -> str:
     """Serializes the record of expired snapshots as a table property."""
     until = {str(id): end for id, end in past.until.items()}
     data = {"begun": past.begun, "until": until, "digests": sorted(past.digests)}

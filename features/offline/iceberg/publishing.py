@@ -35,10 +35,10 @@ from pyiceberg.table.update import (
 )
 
 from tondo.features.errors import Conflict, FeatureError, Unavailable
-from tondo.features.offline.iceberg.catalogs import HINT, catalog_called
-from tondo.features.offline.iceberg.copies import Copies
+from tondo.features.offline.iceberg.catalogs import HINT, open_named_catalog
+from tondo.features.offline.iceberg.copies import ManifestCopies
 from tondo.features.offline.iceberg.files import remove
-from tondo.features.offline.iceberg.heads import Heads
+from tondo.features.offline.iceberg.heads import MetadataStore
 from tondo.features.offline.iceberg.metadata import PAST, summary_of
 from tondo.features.offline.iceberg.rewriting import COMPACT
 from tondo.features.offline.lake import KIND
@@ -49,9 +49,9 @@ _PROPERTIES = {
     "write.metadata.delete-after-commit.enabled": "true",
     "write.metadata.previous-versions-max": "1",
 }
-SNAPSHOTS = 100
+MAX_SNAPSHOTS = 100
 """The number of recent snapshots to publish, in addition to all tagged ones."""
-_GIVE_UP = 3
+_MAX_FAILURES = 3
 """The catalog is considered down after this many consecutive failures."""
 
 
@@ -62,7 +62,7 @@ class Publisher:
     published table names.
     """
 
-    def __init__(self, heads: Heads, catalog: str, prefix: str) -> None:
+    def __init__(self, heads: MetadataStore, catalog: str, prefix: str) -> None:
         self._heads = heads
         self._catalog = catalog
         self._prefix = prefix
@@ -84,8 +84,8 @@ class Publisher:
         if not changed:
             return []
         try:
-            with _telling(f"the catalog {self._catalog} is not responding"):
-                catalog = catalog_called(self._catalog)
+            with _translate_errors(f"the catalog {self._catalog} is not responding"):
+                catalog = open_named_catalog(self._catalog)
         except FeatureError as error:
             self.problems |= dict.fromkeys(changed, error)
             return []
@@ -101,13 +101,13 @@ class Publisher:
             except FeatureError as error:
                 self.problems[name] = error
                 failed = failed + 1 if isinstance(error, Unavailable) else 0
-                if failed == _GIVE_UP:
+                if failed == _MAX_FAILURES:
                     break
         return updated
 
     def _publish(self, name: str, catalog: Catalog) -> bool:
         public_name = self.name(name)
-        with _telling(f"the catalog {self._catalog} did not accept {public_name}"):
+        with _translate_errors(f"the catalog {self._catalog} did not accept {public_name}"):
             # Another process publishes it too, or has removed a file meanwhile.
             with suppress(CommitFailedException, FileNotFoundError):
                 return publish(self._heads.load(name), catalog, public_name)
@@ -115,7 +115,7 @@ class Publisher:
 
 
 @contextmanager
-def _telling(what: str) -> Iterator[None]:
+def _translate_errors(what: str) -> Iterator[None]:
     """Converts catalog-specific exceptions to Unavailable."""
     try:
         yield
@@ -131,13 +131,15 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
 
     Raises Conflict if the catalog has a table of this name that is not the lake's.
     """
-    copies = Copies(table.io, table.location())
+    copies = ManifestCopies(table.io, table.location())
     new = _public_metadata(table.metadata, copies)
     try:
         published = catalog.load_table(name)
     except NoSuchTableError:
         copies.write(
-            _among(table.metadata.snapshots, {snapshot.snapshot_id for snapshot in new.snapshots})
+            _filter_by_id(
+                table.metadata.snapshots, {snapshot.snapshot_id for snapshot in new.snapshots}
+            )
         )
         _register(new, table.io, catalog, name)
         return True
@@ -152,26 +154,28 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
             snapshot.snapshot_id for snapshot in added if snapshot.manifest_list not in lists
         }
         latest = published.current_snapshot()
-        copies.write(_among(table.metadata.snapshots, added_ids), latest)
+        copies.write(_filter_by_id(table.metadata.snapshots, added_ids), latest)
         current = latest.snapshot_id if latest else None
         unchanged = AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=current)
         catalog.commit_table(published, (AssertTableUUID(uuid=new.table_uuid), unchanged), changes)
     return bool(changes)
 
 
-def _among(snapshots: Iterable[Snapshot], ids: Collection[int]) -> list[Snapshot]:
+def _filter_by_id(snapshots: Iterable[Snapshot], ids: Collection[int]) -> list[Snapshot]:
     return [snapshot for snapshot in snapshots if snapshot.snapshot_id in ids]
 
 
-def _public_metadata(metadata: TableMetadata, copies: Copies) -> TableMetadata:
+def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMetadata:
     """The metadata for other tools, which read all of it for each query."""
     properties = {name: value for name, value in metadata.properties.items() if name != PAST}
     tagged = {ref.snapshot_id for ref in metadata.refs.values()}
     older = (
-        snapshot for snapshot in metadata.snapshots[:-SNAPSHOTS] if snapshot.snapshot_id in tagged
+        snapshot
+        for snapshot in metadata.snapshots[:-MAX_SNAPSHOTS]
+        if snapshot.snapshot_id in tagged
     )
-    latest = metadata.snapshots[-SNAPSHOTS:]
-    snapshots = [_named(copies.snapshot(snapshot)) for snapshot in (*older, *latest)]
+    latest = metadata.snapshots[-MAX_SNAPSHOTS:]
+    snapshots = [_mark_compaction(copies.snapshot(snapshot)) for snapshot in (*older, *latest)]
     ids = {snapshot.snapshot_id for snapshot in snapshots}
     return metadata.model_copy(
         update={
@@ -186,7 +190,7 @@ def _public_metadata(metadata: TableMetadata, copies: Copies) -> TableMetadata:
     )
 
 
-def _named(snapshot: Snapshot) -> Snapshot:
+def _mark_compaction(snapshot: Snapshot) -> Snapshot:
     """Marks a compaction as a REPLACE operation, so that incremental readers skip it."""
     summary = summary_of(snapshot)
     if summary.get(KIND) != COMPACT:
@@ -216,7 +220,7 @@ def updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
     yield from (AddSchemaUpdate(schema=s) for s in new.schemas if s.schema_id not in known_schemas)
     if old.current_schema_id != new.current_schema_id:
         yield SetCurrentSchemaUpdate(schema_id=new.current_schema_id)
-    yield from _snapshots(old, new)
+    yield from _snapshot_updates(old, new)
     removed = list(old.properties.keys() - new.properties.keys())
     if removed:
         yield RemovePropertiesUpdate(removals=removed)
@@ -225,7 +229,7 @@ def updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
         yield SetPropertiesUpdate(updates=changed)
 
 
-def _snapshots(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
+def _snapshot_updates(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
     """Yields snapshot updates. After an erasure, snapshots have the same ids but new files.
 
     The last snapshot added sets the table's last sequence number, and other tools reject a table
@@ -238,8 +242,10 @@ def _snapshots(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
         for snapshot in old.snapshots
         if contents.get(snapshot.snapshot_id) == _content(snapshot)
     }
-    newest = max(new.snapshots, key=_number, default=None)
-    if newest and (contents.keys() - retained or old.last_sequence_number < _number(newest)):
+    newest = max(new.snapshots, key=_sequence_number, default=None)
+    if newest and (
+        contents.keys() - retained or old.last_sequence_number < _sequence_number(newest)
+    ):
         retained.discard(newest.snapshot_id)
     removed = [
         snapshot.snapshot_id for snapshot in old.snapshots if snapshot.snapshot_id not in retained
@@ -247,7 +253,7 @@ def _snapshots(old: TableMetadata, new: TableMetadata) -> Iterator[TableUpdate]:
     if removed:
         yield RemoveSnapshotsUpdate(snapshot_ids=removed)
     last = old.last_sequence_number
-    for snapshot in sorted(new.snapshots, key=_number):
+    for snapshot in sorted(new.snapshots, key=_sequence_number):
         if snapshot.snapshot_id not in retained:
             # Only a snapshot without a parent may be older than the last one.
             parent = snapshot.parent_snapshot_id if snapshot.sequence_number > last else None
@@ -267,5 +273,5 @@ def _content(snapshot: Snapshot) -> tuple[str, Operation | None]:
     return snapshot.manifest_list, snapshot.summary.operation if snapshot.summary else None
 
 
-def _number(snapshot: Snapshot) -> int:
+def _sequence_number(snapshot: Snapshot) -> int:
     return int(snapshot.sequence_number or 0)

@@ -23,47 +23,49 @@ from tondo.features.offline.iceberg.avro_paths import (
     MANIFEST_LENGTH,
     MANIFEST_PATH,
     Edits,
-    edited,
+    edit_avro,
 )
 from tondo.features.offline.iceberg.copies import FOLDER
 from tondo.features.offline.iceberg.files import LakeIO, files_below, remove
-from tondo.features.offline.iceberg.locks import Locks
-from tondo.features.offline.lake_place import LakePlace, former_of, former_place
+from tondo.features.offline.iceberg.locks import TableLocks
+from tondo.features.offline.lake_place import LakeLocation, previous_location, previous_locations_in
 from tondo.features.system.files import atomic_write
 from tondo.features.system.lake_files import file_system, is_local, sync
 from tondo.features.system.storage import replace_object
 
-First = Callable[[str], None]
+OnMoved = Callable[[str], None]
 
 
-def relocate(lake_location: LakePlace, catalog: Engine, locks: Locks, on_moved: First) -> None:
+def relocate(
+    lake_location: LakeLocation, catalog: Engine, locks: TableLocks, on_moved: OnMoved
+) -> None:
     """Updates a lake's paths if its catalog records a different location.
 
     ``on_moved`` is called with each former location, while the catalog still has it.
     Raises DamagedData if files are missing.
     """
-    if not former_of(lake_location, _recorded(catalog)):
+    if not previous_locations_in(lake_location, _metadata_locations(catalog)):
         return
     with locks.relocating():
-        for former in former_of(
-            lake_location, _recorded(catalog)
+        for former in previous_locations_in(
+            lake_location, _metadata_locations(catalog)
         ):  # another process may have been faster
             on_moved(former)
         _relocate_tables(lake_location, catalog)
 
 
-def _recorded(catalog: Engine) -> list[str]:
+def _metadata_locations(catalog: Engine) -> list[str]:
     with catalog.connect() as connection:
         return list(connection.execute(select(IcebergTables.metadata_location)).scalars())
 
 
-def _relocate_tables(lake_location: LakePlace, catalog: Engine) -> None:
+def _relocate_tables(lake_location: LakeLocation, catalog: Engine) -> None:
     remove(files_below(f"{lake_location.tables}/{FOLDER}"))  # they are copied again
     moves = {}
-    for location in _recorded(catalog):
-        former = former_place(lake_location, location)
+    for location in _metadata_locations(catalog):
+        former = previous_location(lake_location, location)
         if former is not None:
-            move = _Move(former, lake_location.tables)
+            move = _Relocator(former, lake_location.tables)
             moves[location] = move.location(location)
             move.table(moves[location])
     with catalog.begin() as connection:
@@ -75,7 +77,7 @@ def _relocate_tables(lake_location: LakePlace, catalog: Engine) -> None:
             )
 
 
-class _Move:
+class _Relocator:
     """Rewrites paths under the lake's old location. Other paths are unchanged."""
 
     def __init__(self, former: str, present: str) -> None:
@@ -90,44 +92,44 @@ class _Move:
             return self._present + recorded.removeprefix(self._former)
         return recorded
 
-    def _everywhere(self, data: Any) -> Any:
+    def _rewrite_json(self, data: Any) -> Any:
         """Recursively rewrites every location in JSON data."""
         if isinstance(data, dict):
-            return {name: self._everywhere(value) for name, value in data.items()}
+            return {name: self._rewrite_json(value) for name, value in data.items()}
         if isinstance(data, list):
-            return [self._everywhere(value) for value in data]
+            return [self._rewrite_json(value) for value in data]
         return self.location(data) if isinstance(data, str) else data
 
     def table(self, location: str) -> None:
         """Updates every file that the metadata at a location references, then the metadata."""
-        metadata = self._everywhere(orjson.loads(_read(location)))
+        metadata = self._rewrite_json(orjson.loads(_read(location)))
         for snapshot in metadata.get("snapshots", ()):
-            self._renew_list(snapshot["manifest-list"])
+            self._rewrite_manifest_list(snapshot["manifest-list"])
         for entry in metadata.get("metadata-log", ()):
             earlier = entry["metadata-file"]
             if self._io.new_input(earlier).exists():
-                data = self._everywhere(orjson.loads(_read(earlier)))
+                data = self._rewrite_json(orjson.loads(_read(earlier)))
                 _replace(earlier, orjson.dumps(data))
         _replace(location, orjson.dumps(metadata))
         sync([location])
 
-    def _renew_list(self, location: str) -> None:
+    def _rewrite_manifest_list(self, location: str) -> None:
         """Updates the paths in a manifest list, and the manifests' lengths that readers rely on."""
         lengths: list[int] = []
 
         def manifest(recorded: str) -> str:
             location = self.location(recorded)
             if location not in self._lengths:
-                self._lengths[location] = self._renew_avro(location, {FILE_PATH: self.location})
+                self._lengths[location] = self._rewrite_avro(location, {FILE_PATH: self.location})
             lengths.append(self._lengths[location])
             return location
 
         edits = {MANIFEST_PATH: manifest, MANIFEST_LENGTH: lambda recorded: lengths[-1]}
-        self._renew_avro(location, edits)
+        self._rewrite_avro(location, edits)
 
-    def _renew_avro(self, location: str, edits: Edits) -> int:
+    def _rewrite_avro(self, location: str, edits: Edits) -> int:
         _read(location)
-        content = edited(self._io.new_input(location), edits)
+        content = edit_avro(self._io.new_input(location), edits)
         _replace(location, content)
         return len(content)
 

@@ -15,28 +15,28 @@ from pyiceberg.table import Transaction
 from pyiceberg.table.snapshots import Operation
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 
-from tondo.features.offline.lake import KIND, REMOVED, ArrowRows, Condition, OnStep, others
-from tondo.features.offline.upkeep import Compacted, Replaced
+from tondo.features.offline.lake import KIND, REMOVED, ArrowRows, Condition, OnStep, exclude_rows
+from tondo.features.offline.upkeep import CompactionResult, ReplaceResult
 
 if TYPE_CHECKING:
     from tondo.features.offline.iceberg.lake import IcebergLake
 
-SMALL = 32 << 20
+TARGET_FILE_BYTES = 32 << 20
 """The maximum size of a merged file, in bytes. Files this large are not compacted."""
 COMPACT = "compact"
 """The kind of a snapshot that has the same rows as the one before."""
-_LEAST = 64 << 10
+_MIN_FILE_BYTES = 64 << 10
 _GROWTH = 4
 
 
-def replaced(
+def replace_rows(
     lake: IcebergLake,
     name: str,
     where: Sequence[Condition],
     data: ArrowRows,
     digest: str,
     summary: Mapping[str, str],
-) -> Replaced:
+) -> ReplaceResult:
     """Rewrites files without the matching rows, and adds new rows; reads one old file at a time."""
     old: list[DataFile] = []
     removed = 0
@@ -45,7 +45,7 @@ def replaced(
         nonlocal removed
         for file in lake.files(name, where=where):
             before = lake.read(name, [file])
-            rest = others(before, where)
+            rest = exclude_rows(before, where)
             if rest.num_rows < before.num_rows:
                 old.append(file.data)
                 removed += before.num_rows - rest.num_rows
@@ -54,25 +54,25 @@ def replaced(
 
     staged = lake.stage(name, rows())
     if not (old or staged.files):
-        return Replaced(None, 0)
+        return ReplaceResult(None, 0)
     properties = {**summary, KIND: "replace", REMOVED: str(removed)}
     snapshot = lake.commit(name, [staged], digest=digest, summary=properties, instead_of=old)
-    return Replaced(snapshot, removed)
+    return ReplaceResult(snapshot, removed)
 
 
-def compacted(lake: IcebergLake, name: str, report: OnStep) -> Compacted:
+def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionResult:
     """Merges small files bucket by bucket, and replaces all of them in one commit."""
     files = {file.data.file_path: file for file in lake.files(name)}
     groups = small_files(file.data for file in files.values())
     if not groups:
-        return Compacted()
+        return CompactionResult()
     report("merge")
     merged = (lake.read(name, [files[file.file_path] for file in group]) for group in groups)
     staged = lake.stage(name, merged)
     report("exchange")
     old = [*itertools.chain.from_iterable(groups)]
     lake.commit(name, [staged], summary={KIND: COMPACT}, instead_of=old)
-    return Compacted(len(old), len(staged.files))
+    return CompactionResult(len(old), len(staged.files))
 
 
 def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
@@ -83,18 +83,18 @@ def small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
     """
     groups = []
     for _, bucket in itertools.groupby(sorted(files, key=_bucket), key=_bucket):
-        small = sorted((f for f in bucket if f.file_size_in_bytes < SMALL), key=_size)
-        while (count := _worthwhile(small)) > 1:
+        small = sorted((f for f in bucket if f.file_size_in_bytes < TARGET_FILE_BYTES), key=_size)
+        while (count := _count_mergeable(small)) > 1:
             groups.append(small[:count])
             small = small[count:]
     return groups
 
 
-def _worthwhile(files: Sequence[DataFile]) -> int:
+def _count_mergeable(files: Sequence[DataFile]) -> int:
     """Counts the files, smallest first, that are worth merging."""
     worthwhile = total = 0
     for count, file in enumerate(files, 1):
-        if total + _size(file) > SMALL:
+        if total + _size(file) > TARGET_FILE_BYTES:
             break
         if _size(file) <= _GROWTH * total:
             worthwhile = count
@@ -103,7 +103,7 @@ def _worthwhile(files: Sequence[DataFile]) -> int:
 
 
 def _size(file: DataFile) -> int:
-    return max(_LEAST, int(file.file_size_in_bytes))
+    return max(_MIN_FILE_BYTES, int(file.file_size_in_bytes))
 
 
 def _bucket(file: DataFile) -> int:
@@ -112,7 +112,7 @@ def _bucket(file: DataFile) -> int:
     return -1 if bucket is None else int(bucket)
 
 
-class Exchange(_OverwriteFiles):  # type: ignore[misc]
+class FileSwap(_OverwriteFiles):  # type: ignore[misc]
     """A commit that removes data files and adds others.
 
     Its manifests do not list the removed files: once older snapshots have expired, no trace of the

@@ -12,33 +12,44 @@ from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.refs import SnapshotRef, SnapshotRefType
 
-from tondo.features.offline.iceberg.copies import Copies
-from tondo.features.offline.iceberg.files import KnownFiles, files_below, remove
-from tondo.features.offline.iceberg.heads import Heads
-from tondo.features.offline.iceberg.locks import Locks
-from tondo.features.offline.iceberg.metadata import PAST, history_of, past_of, summary_of, written
+from tondo.features.offline.iceberg.copies import ManifestCopies
+from tondo.features.offline.iceberg.files import ReferencedFiles, files_below, remove
+from tondo.features.offline.iceberg.heads import MetadataStore
+from tondo.features.offline.iceberg.locks import TableLocks
+from tondo.features.offline.iceberg.metadata import (
+    PAST,
+    history_of,
+    past_of,
+    serialize_past,
+    summary_of,
+)
 from tondo.features.offline.lake import OnStep, digests_of
-from tondo.features.offline.upkeep import Freed, Verdict
+from tondo.features.offline.upkeep import CleanupResult, RetentionPlan
 from tondo.features.system.lake_files import sync
 
-_TRIES = 20
+_MAX_ATTEMPTS = 20
 
 
 def expire(
-    heads: Heads, locks: Locks, name: str, verdict: Verdict, orphan_cutoff: int, report: OnStep
-) -> Freed:
+    heads: MetadataStore,
+    locks: TableLocks,
+    name: str,
+    verdict: RetentionPlan,
+    orphan_cutoff: int,
+    report: OnStep,
+) -> CleanupResult:
     """Sets a table's tags, expires snapshots that have no reader, and removes their files."""
     table = heads.load(name)
-    known_files = KnownFiles(table.io)
+    known_files = ReferencedFiles(table.io)
     # List the files first, so that the list has no file that is written later.
     files = files_below(table.location())
-    copies = Copies(table.io, table.location())
+    copies = ManifestCopies(table.io, table.location())
     copied = copies.files()
     before = known_files(heads.load(name))
     expired_ids: frozenset[int] = frozenset()
     if verdict:
-        with locks.letting_go(name, verdict.gone) as expired_ids:
-            _change(heads, name, verdict, expired_ids, report)
+        with locks.expiring(name, verdict.gone) as expired_ids:
+            _commit_expiration(heads, name, verdict, expired_ids, report)
     report("sweep")
     needed = known_files(heads.load(name))
     copies.remove(copied, needed)
@@ -48,11 +59,15 @@ def expire(
         if location not in needed and (location in before or file.mtime_ns // 1_000 < orphan_cutoff)
     }
     remove(unneeded)
-    return Freed(len(expired_ids), len(unneeded), sum(unneeded.values()))
+    return CleanupResult(len(expired_ids), len(unneeded), sum(unneeded.values()))
 
 
-def _change(
-    heads: Heads, name: str, verdict: Verdict, expired_ids: Collection[int], report: OnStep
+def _commit_expiration(
+    heads: MetadataStore,
+    name: str,
+    verdict: RetentionPlan,
+    expired_ids: Collection[int],
+    report: OnStep,
 ) -> None:
     """Writes metadata without the snapshots; retries if another process commits meanwhile."""
 
@@ -60,17 +75,21 @@ def _change(
         sync([location])
         report("commit")
 
-    for attempt in range(_TRIES):
+    for attempt in range(_MAX_ATTEMPTS):
         table = heads.load(name)
         try:
-            heads.commit(table, _without(table.metadata, verdict, expired_ids), before_commit)
+            heads.commit(
+                table, _drop_snapshots(table.metadata, verdict, expired_ids), before_commit
+            )
             return
         except CommitFailedException:
-            if attempt == _TRIES - 1:
+            if attempt == _MAX_ATTEMPTS - 1:
                 raise
 
 
-def _without(old: TableMetadata, verdict: Verdict, expired_ids: Collection[int]) -> TableMetadata:
+def _drop_snapshots(
+    old: TableMetadata, verdict: RetentionPlan, expired_ids: Collection[int]
+) -> TableMetadata:
     ids = {snapshot.snapshot_id for snapshot in old.snapshots}
     tags = {
         tag: SnapshotRef(snapshot_id=id, snapshot_ref_type=SnapshotRefType.TAG)
@@ -95,6 +114,6 @@ def _without(old: TableMetadata, verdict: Verdict, expired_ids: Collection[int])
                 entry for entry in old.snapshot_log if entry.snapshot_id not in expired_ids
             ],
             "refs": refs,
-            "properties": {**old.properties, PAST: written(past)},
+            "properties": {**old.properties, PAST: serialize_past(past)},
         }
     )

@@ -32,7 +32,7 @@ from pyiceberg.types import IntegerType, LongType, StringType
 from tondo.features.errors import BadInput
 from tondo.features.offline.lake import Condition, TableSpec
 
-_PUSHED = {
+_PUSHDOWN_OPERATORS = {
     "==": EqualTo,
     "<": LessThan,
     "<=": LessThanOrEqual,
@@ -96,19 +96,19 @@ def as_stored(table: TableSpec) -> TableSpec:
 
 def _arrow_schema(schema: Schema) -> pa.Schema:
     columns = schema_to_pyarrow(schema, include_field_ids=False)
-    return pa.schema([pa.field(column.name, _plain(column.type)) for column in columns])
+    return pa.schema([pa.field(column.name, _normalize_type(column.type)) for column in columns])
 
 
-def _plain(kind: pa.DataType) -> pa.DataType:
+def _normalize_type(kind: pa.DataType) -> pa.DataType:
     """Normalizes a type to 32-bit offsets and Arrow's default list field names."""
     if pa.types.is_large_string(kind):
         return pa.string()
     if pa.types.is_large_binary(kind):
         return pa.binary()
     if pa.types.is_map(kind):
-        return pa.map_(_plain(kind.key_type), _plain(kind.item_type))
+        return pa.map_(_normalize_type(kind.key_type), _normalize_type(kind.item_type))
     if pa.types.is_list(kind) or pa.types.is_large_list(kind):
-        return pa.list_(_plain(kind.value_type))
+        return pa.list_(_normalize_type(kind.value_type))
     return kind
 
 
@@ -121,7 +121,7 @@ def iceberg_bucket(values: pa.Array, buckets: int) -> pa.Array:
     return BucketTransform[Any](buckets).pyarrow_transform(source)(values)
 
 
-def bucketed(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
+def split_by_bucket(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
     """Yields one table per bucket, in the table's sort order."""
     if spec.bucket_by is None:
         keys = [(name, "ascending") for name in spec.sort_by]
@@ -138,12 +138,14 @@ def bucketed(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
             yield rows.take(order.slice(start, end - start))
 
 
-def pushed(where: Sequence[Condition]) -> BooleanExpression:
+def pushdown_filter(where: Sequence[Condition]) -> BooleanExpression:
     """The conditions that Iceberg can prune by; the rows are filtered again after reading."""
     expression: BooleanExpression = AlwaysTrue()
     for condition in where:
         value = condition.value
         is_nan = isinstance(value, float) and value != value
-        if condition.operator in _PUSHED and not is_nan:
-            expression = And(expression, _PUSHED[condition.operator](condition.column, value))
+        if condition.operator in _PUSHDOWN_OPERATORS and not is_nan:
+            expression = And(
+                expression, _PUSHDOWN_OPERATORS[condition.operator](condition.column, value)
+            )
     return expression

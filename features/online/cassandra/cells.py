@@ -18,20 +18,20 @@ import orjson
 from tondo.features.errors import BadInput
 from tondo.features.online.sealing import (
     HEAD_BYTES,
-    opened_cell,
     pack_head,
-    sealed_cell,
+    seal_cell,
     unpack_head,
+    unseal_cell,
 )
 from tondo.features.online.store import Head
 
-_LONGEST_KEY = 1_024
+_MAX_KEY_BYTES = 1_024
 _OFFSET_BITS = 47
-_OFFSETS = 1 << _OFFSET_BITS
+_OFFSET_LIMIT = 1 << _OFFSET_BITS
 _OFFSET_STEP = 1 << (63 - _OFFSET_BITS)
-_LAST = (1 << 63) - 2
-_MOST_AGAIN = (1 << 31) - 1
-_AGAIN = struct.Struct("<i")
+_MAX_TIMESTAMP = (1 << 63) - 2
+_MAX_REWRITES = (1 << 31) - 1
+_REWRITE_COUNT = struct.Struct("<i")
 _POSITION = b"position"
 TAIL = "tail"
 _STEP = 16  # µs for each event; timestamps stay behind the clock up to 62,500 events/s
@@ -40,7 +40,7 @@ _MARGIN = 1 << 28  # µs: four minutes, or 16 million events
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class StoredPosition:
     """A head's position as stored in Cassandra.
 
     ``again`` counts rewrites at the same offset, so that each write has a unique timestamp; it is
@@ -60,15 +60,15 @@ class Kept:
         """A sort key that orders writes from earliest to latest."""
         return self.head.offset, self.again
 
-    def followed_by(self, head: Head) -> Kept:
+    def advance_to(self, head: Head) -> StoredPosition:
         """The position to write after this one. Raises BadInput for an offset beyond 2⁴⁷."""
-        if not 0 <= head.offset < _OFFSETS:
+        if not 0 <= head.offset < _OFFSET_LIMIT:
             raise BadInput(
-                f"the offset {head.offset} is out of range", f"Use an offset below {_OFFSETS}."
+                f"the offset {head.offset} is out of range", f"Use an offset below {_OFFSET_LIMIT}."
             )
         base = head.offset * _OFFSET_STEP
         rewrites = max(self.timestamp + 1, base) - base
-        return Kept(head, min(rewrites, _MOST_AGAIN), self.behind)
+        return StoredPosition(head, min(rewrites, _MAX_REWRITES), self.behind)
 
     def at(self, data_centre: str) -> Head | None:
         """The head's position in one data center; None if nothing there is reliable."""
@@ -78,71 +78,73 @@ class Kept:
     @property
     def timestamp(self) -> int:
         """The timestamp of the position itself."""
-        return min(self.head.offset * _OFFSET_STEP + self.again, _LAST)
+        return min(self.head.offset * _OFFSET_STEP + self.again, _MAX_TIMESTAMP)
 
 
-def entity_of(key: bytes) -> bytes:
+def partition_key(key: bytes) -> bytes:
     """The partition key of an entity: its key, or a hash if that is too long; never empty."""
-    if len(key) <= _LONGEST_KEY:
+    if len(key) <= _MAX_KEY_BYTES:
         return b"k" + key
     return b"h" + hashlib.sha256(key).digest()
 
 
-def packed_position(position: Kept) -> bytes:
+def pack_position(position: StoredPosition) -> bytes:
     """Encodes a position with a checksum."""
     behind = [[name, None if h is None else pack_head(h).hex()] for name, h in position.behind]
     rest = orjson.dumps(behind) if behind else b""
-    return sealed_cell(_POSITION, pack_head(position.head) + _AGAIN.pack(position.again) + rest)
+    return seal_cell(
+        _POSITION, pack_head(position.head) + _REWRITE_COUNT.pack(position.again) + rest
+    )
 
 
-def opened_position(raw: bytes, view: str) -> Kept:
+def unpack_position(raw: bytes, view: str) -> StoredPosition:
     """Decodes a stored position. Raises DamagedData if the checksum does not match."""
-    payload = opened_cell(_POSITION, raw, f"a head of {view}")
-    (again,) = _AGAIN.unpack_from(payload, HEAD_BYTES)
-    rest = payload[HEAD_BYTES + _AGAIN.size :]
+    payload = unseal_cell(_POSITION, raw, f"a head of {view}")
+    (again,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
+    rest = payload[HEAD_BYTES + _REWRITE_COUNT.size :]
     behind = [
         (name, None if head is None else unpack_head(bytes.fromhex(head)))
         for name, head in (orjson.loads(rest) if rest else ())
     ]
-    return Kept(unpack_head(payload[:HEAD_BYTES]), again, tuple(behind))
+    return StoredPosition(unpack_head(payload[:HEAD_BYTES]), again, tuple(behind))
 
 
-def packed_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:
+def pack_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:
     """A head's cell with the position that it was written at."""
-    return sealed_cell(key, pack_head(head) + cell)
+    return seal_cell(key, pack_head(head) + cell)
 
 
-def opened_head_cell(key: bytes, raw: bytes, description: str) -> tuple[Head, bytes]:
+def unpack_head_cell(key: bytes, raw: bytes, description: str) -> tuple[Head, bytes]:
     """The position that a cell was written at, and the cell. Raises DamagedData."""
-    payload = opened_cell(key, raw, description)
+    payload = unseal_cell(key, raw, description)
     return unpack_head(payload[:HEAD_BYTES]), payload[HEAD_BYTES:]
 
 
 def new_tail(now: int) -> str:
     """The name of a new tail."""
-    return _named(TAIL, now)
+    return _new_part_name(TAIL, now)
 
 
 def new_head(partition: int, offset: int, now: int) -> str:
     """The name of a new head whose first position has this offset."""
-    return _named(f"head.{partition}", now - offset * _STEP)
+    return _new_part_name(f"head.{partition}", now - offset * _STEP)
 
 
-def head_timestamp(name: str, position: Kept) -> int:
+def head_timestamp(name: str, position: StoredPosition) -> int:
     """The timestamp of a head's cells that are written at a position."""
-    start = _start(name)
+    start = _base_time(name)
     if start is None:  # a head of release 0.1, which counted from 1970
         return position.head.offset * _OLD_STEP + min(position.again, _OLD_STEP - 1)
     return start + position.head.offset * _STEP + min(position.again, _STEP - 1)
 
 
-def removal_timestamp(name: str, last: Kept, now: int) -> int:
+def removal_timestamp(name: str, last: StoredPosition, now: int) -> int:
     """Returns a deletion timestamp that is later than all of a part's writes, even in-flight ones.
 
     The margin is small, so that data from later versions does not appear older than the tombstones.
     ``last`` is the head's last position.
     """
-    start = _start(name)
+    start = _base_time(name)
     if start is None:
         return max(now, head_timestamp(name, last)) + _MARGIN
     if name.startswith(TAIL):
@@ -150,11 +152,11 @@ def removal_timestamp(name: str, last: Kept, now: int) -> int:
     return (now if last.again < 0 else head_timestamp(name, last)) + _MARGIN
 
 
-def _named(kind: str, start: int) -> str:
+def _new_part_name(kind: str, start: int) -> str:
     return f"{kind}.{secrets.token_hex(5)}@{start:x}"
 
 
-def _start(name: str) -> int | None:
+def _base_time(name: str) -> int | None:
     """The time that a part's timestamps are counted from; None for parts of release 0.1."""
     _, _, start = name.partition("@")
     return int(start, 16) if start else None

@@ -28,13 +28,13 @@ from tondo.features.system.files import read_password
 EVERYWHERE = "every data centre"
 """The target for writes that a quorum in every data center must acknowledge."""
 
-SILENT_S = 5.0
+COOLDOWN_S = 5.0
 """Seconds for which an unresponsive data center is tried last."""
 CONCURRENCY = 64
 """The maximum number of concurrent statements per call."""
-_FEW = 16
+_MAX_DIRECT_STATEMENTS = 16
 _PROTOCOL = 5  # Cassandra 4.0 and later
-_WRITE_TRIES = 3
+_WRITE_ATTEMPTS = 3
 _RECONNECT_S = 1.0
 _PAUSE_S = 0.05
 _CHECK_NODES = "Check that the Cassandra nodes are reachable and in the configured data center."
@@ -44,37 +44,37 @@ Row = tuple[Any, ...]
 T = TypeVar("T")
 
 
-class DataCentres:
+class DataCenters:
     """Tracks the health and failover order of the local and remote data centers."""
 
     def __init__(self, home: str, others: Sequence[str], writes_fail_over: bool) -> None:
         self.home = home
         self.all = tuple(dict.fromkeys((home, *filter(None, others))))
         self._writes_fail_over = writes_fail_over
-        self._silent: dict[str, float] = {}
+        self._failed_at: dict[str, float] = {}
 
-    def to_read(self) -> tuple[str, ...]:
+    def read_order(self) -> tuple[str, ...]:
         """The data centers to read from, in order."""
-        return tuple(sorted(self.all, key=self.was_silent)) if self._silent else self.all
+        return tuple(sorted(self.all, key=self.failed_recently)) if self._failed_at else self.all
 
-    def to_write(self) -> tuple[str, ...]:
+    def write_order(self) -> tuple[str, ...]:
         """The data centers that may acknowledge a write, in order."""
-        return self.to_read() if self._writes_fail_over else (self.home,)
+        return self.read_order() if self._writes_fail_over else (self.home,)
 
-    def all_answer(self) -> bool:
+    def all_responding(self) -> bool:
         """Whether a write to all data centers at once is likely to succeed."""
-        return len(self.all) > 1 and not any(map(self.was_silent, (*self.all, EVERYWHERE)))
+        return len(self.all) > 1 and not any(map(self.failed_recently, (*self.all, EVERYWHERE)))
 
     def heard(self, name: str, answered: bool) -> None:
         """Records whether a data center responded."""
         if not answered:
-            self._silent[name] = time.monotonic()
-        elif name in self._silent:
-            self._silent.pop(name, None)
+            self._failed_at[name] = time.monotonic()
+        elif name in self._failed_at:
+            self._failed_at.pop(name, None)
 
-    def was_silent(self, name: str) -> bool:
+    def failed_recently(self, name: str) -> bool:
         """Whether a data center failed to respond within the cooldown period."""
-        return time.monotonic() - self._silent.get(name, -SILENT_S) < SILENT_S
+        return time.monotonic() - self._failed_at.get(name, -COOLDOWN_S) < COOLDOWN_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,35 +127,37 @@ class Database:
                 "the Cassandra driver is running without its libev event loop",
                 "Install the driver from its wheel; do not import gevent or eventlet.",
             )
-        self.data_centres = DataCentres(
+        self.data_centres = DataCenters(
             options.data_centre, options.other_data_centres, options.writes_fail_over
         )
         self._options = options
-        self._share_s = options.deadline_s / len(self.data_centres.all)
-        self._keyspace = schema.checked_keyspace(options.keyspace)
+        self._timeout_s = options.deadline_s / len(self.data_centres.all)
+        self._keyspace = schema.validate_keyspace(options.keyspace)
         self._auth = None
         if options.user:
             password = read_password(options.password_file, "Cassandra")
             self._auth = PlainTextAuthProvider(options.user, password)
         self._tls = _tls(options)
-        self._opened: Any = None
+        self._session: Any = None
         self._prepared: dict[Statement, Any] = {}
         self._lock = threading.Lock()
-        self._failed = -math.inf  # the time of the last failure, by the monotonic clock
+        self._failed_at = -math.inf  # the time of the last failure, by the monotonic clock
 
     def rows(self, statement: Statement, values: Row) -> list[Row]:
         """Runs a statement in the first data center that responds, and returns its rows."""
-        return self.many(statement, [values])[0]
+        return self.execute_many(statement, [values])[0]
 
-    def many(self, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
+    def execute_many(self, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
         """Runs a statement once per parameter tuple and returns its rows. Raises Unavailable."""
-        return first_answer(self.data_centres.to_read(), lambda n: self.at(n, statement, values))
+        return first_success(
+            self.data_centres.read_order(), lambda n: self.at(n, statement, values)
+        )
 
     def at(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
         """Runs a statement once per parameter tuple in one data center, or writes EVERYWHERE."""
         try:
-            with answers():
-                rows = self._repeated(name, statement, values)
+            with translate_errors():
+                rows = self._execute_with_retry(name, statement, values)
         except Unavailable:
             self.data_centres.heard(name, answered=False)
             raise
@@ -168,7 +170,7 @@ class Database:
         """Returns the results from every responding data center. Raises Unavailable if all fail."""
         rows: dict[str, list[list[Row]]] = {}
         for name in names:
-            if rows and self.data_centres.was_silent(name):
+            if rows and self.data_centres.failed_recently(name):
                 continue
             try:
                 rows[name] = self.at(name, statement, values)
@@ -177,26 +179,28 @@ class Database:
                     raise
         return rows
 
-    def _repeated(self, name: str, statement: Statement, values: Sequence[Row]) -> list[list[Row]]:
+    def _execute_with_retry(
+        self, name: str, statement: Statement, values: Sequence[Row]
+    ) -> list[list[Row]]:
         """Runs a statement, retrying until the deadline while a new node is missing the tables.
 
         A lightweight transaction may be retried after it was applied. Its condition then fails, and
         the caller rereads the committed state.
         """
-        end = time.monotonic() + self._share_s
+        end = time.monotonic() + self._timeout_s
         while True:
             try:
-                return self._executed(name, self._ready(statement), values)
+                return self._execute(name, self._prepare(statement), values)
             except (DriverException, ErrorMessage) as error:
                 if time.monotonic() >= end or not schema.lacks_tables(error):
                     raise
             threading.Event().wait(_PAUSE_S)
 
-    def _executed(
+    def _execute(
         self, profile: str, prepared_statement: Any, values: Sequence[Row]
     ) -> list[list[Row]]:
         session = self.session
-        if len(values) <= _FEW:
+        if len(values) <= _MAX_DIRECT_STATEMENTS:
             # For so few statements, the driver's concurrency helper is not worth its overhead.
             futures = [
                 session.execute_async(prepared_statement, v, execution_profile=profile)
@@ -223,43 +227,43 @@ class Database:
             self.at(name, statement, values)
             return frozenset({name})
 
-        return first_answer(self.data_centres.to_write() * _WRITE_TRIES, write)
+        return first_success(self.data_centres.write_order() * _WRITE_ATTEMPTS, write)
 
     def can_write_everywhere(self) -> bool:
         """Whether there are several data centers and none is known to be down."""
-        if not self.data_centres.all_answer():
+        if not self.data_centres.all_responding():
             return False
-        hosts = self._opened.cluster.metadata.all_hosts() if self._opened else ()
+        hosts = self._session.cluster.metadata.all_hosts() if self._session else ()
         down = {host.datacenter for host in hosts if host.is_up is False}
         return down <= {host.datacenter for host in hosts if host.is_up}
 
     def write_everywhere(self, statement: Statement, values: Sequence[Row]) -> None:
         """Writes each of the values to every data center. Raises Unavailable if one fails."""
         names = (EVERYWHERE if self.data_centres.all[1:] else self.data_centres.home,)
-        first_answer(names * _WRITE_TRIES, lambda name: self.at(name, statement, values))
+        first_success(names * _WRITE_ATTEMPTS, lambda name: self.at(name, statement, values))
 
     @property
     def session(self) -> Any:
         """The driver's session. Raises the driver's own errors."""
-        if self._opened is None:
+        if self._session is None:
             started_at = time.monotonic()
             with self._lock:
-                if self._opened is None:
-                    self._opened = self._connected(started_at)
-        return self._opened
+                if self._session is None:
+                    self._session = self._connect(started_at)
+        return self._session
 
     def grace_s(self) -> int:
         """How long Cassandra keeps tombstones, in seconds."""
-        with answers():
+        with translate_errors():
             keyspace = self.session.cluster.metadata.keyspaces[self._keyspace]
             return int(max(table.options["gc_grace_seconds"] for table in keyspace.tables.values()))
 
     def close(self) -> None:
         """Closes the session and stops its threads."""
-        if self._opened is not None:
-            self._opened.cluster.shutdown()
+        if self._session is not None:
+            self._session.cluster.shutdown()
 
-    def _ready(self, statement: Statement) -> Any:
+    def _prepare(self, statement: Statement) -> Any:
         prepared_statement = self._prepared.get(statement)
         if prepared_statement is None:
             prepared_statement = self.session.prepare(statement.cql.format(keyspace=self._keyspace))
@@ -272,14 +276,14 @@ class Database:
     def _profiles(self) -> dict[Any, Any]:
         """A profile for each data center; the driver's own queries may go to any node."""
         names = self.data_centres.all
-        profiles = {n: _profile(n, ConsistencyLevel.LOCAL_QUORUM, self._share_s) for n in names}
-        profiles[EVERYWHERE] = _profile(names[0], ConsistencyLevel.EACH_QUORUM, self._share_s)
+        profiles = {n: _profile(n, ConsistencyLevel.LOCAL_QUORUM, self._timeout_s) for n in names}
+        profiles[EVERYWHERE] = _profile(names[0], ConsistencyLevel.EACH_QUORUM, self._timeout_s)
         any_node = ExecutionProfile(load_balancing_policy=policies.RoundRobinPolicy())
         return {EXEC_PROFILE_DEFAULT: any_node if names[1:] else profiles[names[0]], **profiles}
 
-    def _connected(self, started_at: float) -> Any:
+    def _connect(self, started_at: float) -> Any:
         """A new session; threads that waited for a failed attempt do not repeat it."""
-        if self._failed > started_at:
+        if self._failed_at > started_at:
             raise Unavailable("Cassandra cannot be reached", _CHECK_NODES)
         options = self._options
         cluster = Cluster(
@@ -301,20 +305,20 @@ class Database:
             session = cluster.connect()
             if self.data_centres.all[1:]:
                 # The driver waits for the first node only; others would seem to be down.
-                wait(session._initial_connect_futures, self._share_s)
+                wait(session._initial_connect_futures, self._timeout_s)
             # The timeout for preparing statements. The public setter does not accept profiles.
             session._default_timeout = options.deadline_s
             schema.create_schema(
                 session, self._keyspace, self.data_centres.all, options.replication
             )
         except BaseException:
-            self._failed = time.monotonic()
+            self._failed_at = time.monotonic()
             cluster.shutdown()
             raise
         return session
 
 
-def first_answer(names: Sequence[str], query: Callable[[str], T]) -> T:
+def first_success(names: Sequence[str], query: Callable[[str], T]) -> T:
     """Tries each data center until one succeeds. Raises the last Unavailable if all fail."""
     for name in names[:-1]:
         with contextlib.suppress(Unavailable):
@@ -350,7 +354,7 @@ def _tls(options: CassandraOptions) -> ssl.SSLContext | None:
 
 
 @contextlib.contextmanager
-def answers() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Translates the driver's errors into Unavailable."""
     try:
         yield

@@ -18,10 +18,10 @@ from tondo.features.online.catalog import (
     decode,
     encode,
     entry_of,
-    names_of,
+    piece_names,
     with_tail,
 )
-from tondo.features.online.sealing import opened_cell, sealed_cell
+from tondo.features.online.sealing import seal_cell, unseal_cell
 from tondo.features.online.store import Version
 
 ABANDONED_US = 86_400_000_000
@@ -29,7 +29,7 @@ ABANDONED_US = 86_400_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class VersionPart:
     """A tail or a head: its version's number, its name, and when its status changed (UTC µs)."""
 
     number: int
@@ -45,23 +45,23 @@ class Ledger:
     """
 
     entries: Entries = ()
-    building: tuple[Part, ...] = ()
-    garbage: tuple[Part, ...] = ()
+    building: tuple[VersionPart, ...] = ()
+    garbage: tuple[VersionPart, ...] = ()
     lacking: tuple[tuple[str, str], ...] = ()
 
-    def whole_in(self, data_centre: str) -> Entries:
+    def complete_versions(self, data_centre: str) -> Entries:
         """The published versions with a complete tail in a data center, the current one first."""
         missed = {tail for name, tail in self.lacking if name == data_centre}
         return tuple(
             e for e in self.entries if e.published and e.tail and e.tail.name not in missed
         )
 
-    def parts(self) -> list[Part]:
+    def parts(self) -> list[VersionPart]:
         """All parts of a view; those to remove are last."""
-        live_parts = [Part(number, name, 0) for number, name in _parts(self.entries)]
+        live_parts = [VersionPart(number, name, 0) for number, name in _parts(self.entries)]
         return [*live_parts, *self.building, *self.garbage]
 
-    def with_new_tail(self, tail: Part) -> Ledger:
+    def with_new_tail(self, tail: VersionPart) -> Ledger:
         """The ledger with a tail that is being written, and with abandoned tails as garbage."""
         if tail in self.building:
             return self
@@ -71,7 +71,12 @@ class Ledger:
         return replace(self, building=(*building, tail), garbage=(*self.garbage, *abandoned))
 
     def with_complete_tail(
-        self, version: Version, tail: Part, cells: int, now: int, lacking: Collection[str] = ()
+        self,
+        version: Version,
+        tail: VersionPart,
+        cells: int,
+        now: int,
+        lacking: Collection[str] = (),
     ) -> Ledger:
         """Returns the ledger with a finished tail, incomplete in the ``lacking`` data centers.
 
@@ -90,7 +95,7 @@ class Ledger:
         ledger = replace(self, building=building, lacking=missed)
         return ledger.with_entries(with_tail(self.entries, version, file), now)
 
-    def with_failed_tail(self, tail: Part, now: int) -> Ledger:
+    def with_failed_tail(self, tail: VersionPart, now: int) -> Ledger:
         """The ledger after writing a tail has failed; the tail is garbage."""
         if tail not in self.building:
             return self
@@ -101,7 +106,9 @@ class Ledger:
         """Returns the ledger with new versions; unreferenced parts become garbage."""
         live_parts = set(_parts(entries))
         obsolete_parts = (
-            Part(n, name, now) for n, name in _parts(self.entries) if (n, name) not in live_parts
+            VersionPart(n, name, now)
+            for n, name in _parts(self.entries)
+            if (n, name) not in live_parts
         )
         names = {name for _, name in live_parts}
         return replace(
@@ -111,30 +118,30 @@ class Ledger:
             lacking=tuple(pair for pair in self.lacking if pair[1] in names),
         )
 
-    def without_garbage(self, removed: Collection[Part]) -> Ledger:
+    def without_garbage(self, removed: Collection[VersionPart]) -> Ledger:
         """The ledger after garbage was removed."""
         return replace(self, garbage=tuple(p for p in self.garbage if p not in removed))
 
 
-def packed(view: str, ledger: Ledger) -> bytes:
+def pack_ledger(view: str, ledger: Ledger) -> bytes:
     """A ledger as bytes with a checksum."""
     entries = encode(ledger.entries)
     rest = orjson.dumps([ledger.building, ledger.garbage, ledger.lacking])
-    return sealed_cell(view.encode(), len(entries).to_bytes(4, "big") + entries + rest)
+    return seal_cell(view.encode(), len(entries).to_bytes(4, "big") + entries + rest)
 
 
-def opened(view: str, raw: bytes) -> Ledger:
+def unpack_ledger(view: str, raw: bytes) -> Ledger:
     """Decodes a ledger. Raises DamagedData if the checksum does not match."""
-    payload = opened_cell(view.encode(), raw, f"the list of versions of {view}")
+    payload = unseal_cell(view.encode(), raw, f"the list of versions of {view}")
     end = 4 + int.from_bytes(payload[:4], "big")
     building, garbage, *lacking = orjson.loads(payload[end:])
     return Ledger(
         decode(payload[4:end]),
-        tuple(Part(**part) for part in building),
-        tuple(Part(**part) for part in garbage),
+        tuple(VersionPart(**part) for part in building),
+        tuple(VersionPart(**part) for part in garbage),
         tuple((name, tail) for name, tail in (lacking[0] if lacking else ())),
     )
 
 
 def _parts(entries: Entries) -> list[tuple[int, str]]:
-    return [(entry.version.number, name) for entry in entries for name in names_of(entry)]
+    return [(entry.version.number, name) for entry in entries for name in piece_names(entry)]

@@ -9,15 +9,15 @@ from dataclasses import dataclass
 
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra.connection import EVERYWHERE, Database, Row, Statement
-from tondo.features.online.cassandra.ledger import Ledger, opened, packed
-from tondo.features.online.cassandra.turns import Turns
+from tondo.features.online.cassandra.ledger import Ledger, pack_ledger, unpack_ledger
+from tondo.features.online.cassandra.turns import EarlyRefresh
 from tondo.features.system.clock import Clock
 
-_TRIES = 60
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.005, 0.25
-_FAILURES = 3
-_LOOK = "SELECT number, ledger FROM {keyspace}.ledgers WHERE feature_view = ?"
-_READ, _READ_AGREED = Statement(_LOOK), Statement(_LOOK, serial=True)
+_MAX_ATTEMPTS = 60
+_INITIAL_BACKOFF_S, _MAX_BACKOFF_S = 0.005, 0.25
+_MAX_FAILURES = 3
+_SELECT = "SELECT number, ledger FROM {keyspace}.ledgers WHERE feature_view = ?"
+_READ, _READ_SERIAL = Statement(_SELECT), Statement(_SELECT, serial=True)
 _VIEWS = Statement("SELECT DISTINCT feature_view FROM {keyspace}.ledgers")
 _INSERT = Statement(
     "INSERT INTO {keyspace}.ledgers (feature_view, number, ledger) VALUES (?, ?, ?) IF NOT EXISTS",
@@ -30,7 +30,7 @@ _REPLACE = Statement(
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class CachedLedger:
     """A ledger with its revision number (0 if it is not stored) and read time (UTC µs)."""
 
     ledger: Ledger
@@ -44,22 +44,22 @@ class Ledgers:
     def __init__(self, database: Database, clock: Clock, life_us: int) -> None:
         self._database = database
         self._clock = clock
-        self._turns = Turns(life_us)
-        self._seen: dict[str, Seen] = {}
+        self._refresh = EarlyRefresh(life_us)
+        self._cache: dict[str, CachedLedger] = {}
         self._lock = threading.Lock()
 
-    def seen(self, views: Iterable[str]) -> dict[str, Seen]:
+    def seen(self, views: Iterable[str]) -> dict[str, CachedLedger]:
         """The ledgers of views, from the cache if they are not too old."""
         names, now = list(dict.fromkeys(views)), self._clock.now()
         # Threads do not wait for each other's reads, because their deadlines would add up.
         old = [view for view in names if self._is_due(view, now)]
         if old:
-            self._look(old)
-        return {view: self._seen[view] for view in names}
+            self._fetch(old)
+        return {view: self._cache[view] for view in names}
 
     def now(self, view: str) -> Ledger:
         """A view's current ledger."""
-        return self._look([view])[0].ledger
+        return self._fetch([view])[0].ledger
 
     def views(self) -> list[str]:
         """All views that have a ledger."""
@@ -74,19 +74,19 @@ class Ledgers:
         of date.
         """
         failures = 0
-        for attempt in range(_TRIES):
+        for attempt in range(_MAX_ATTEMPTS):
             self._back_off(attempt)
-            name, snapshot = self._agreed(view)
+            name, snapshot = self._read_committed(view)
             after = change(snapshot.ledger)
             if after == snapshot.ledger:
                 return
             try:
-                if self._swap(name, view, snapshot.number, packed(view, after)):
-                    self._see(view, Seen(after, snapshot.number + 1, snapshot.at))
+                if self._swap(name, view, snapshot.number, pack_ledger(view, after)):
+                    self._update_cache(view, CachedLedger(after, snapshot.number + 1, snapshot.at))
                     return
             except Unavailable:
                 failures += 1
-                if failures == _FAILURES:
+                if failures == _MAX_FAILURES:
                     raise
         raise Unavailable(
             f"cannot update the versions of {view}: too many concurrent changes",
@@ -95,17 +95,17 @@ class Ledgers:
 
     def _back_off(self, attempt: int) -> None:
         """Waits for a random time, longer after each attempt, so that each writer gets its turn."""
-        max_delay_s = min(_FIRST_PAUSE_S * 2**attempt, _LONGEST_PAUSE_S)
+        max_delay_s = min(_INITIAL_BACKOFF_S * 2**attempt, _MAX_BACKOFF_S)
         if attempt:
             threading.Event().wait(random.uniform(0, max_delay_s))
 
-    def _agreed(self, view: str) -> tuple[str, Seen]:
+    def _read_committed(self, view: str) -> tuple[str, CachedLedger]:
         """The data center with the latest state of a ledger, and that state."""
-        names, now = self._database.data_centres.to_write(), self._clock.now()
-        results = self._database.each(names, _READ_AGREED, [(view,)])
-        states = {name: _seen(view, rows, now) for name, (rows,) in results.items()}
+        names, now = self._database.data_centres.write_order(), self._clock.now()
+        results = self._database.each(names, _READ_SERIAL, [(view,)])
+        states = {name: _parse_ledger(view, rows, now) for name, (rows,) in results.items()}
         latest = max(states, key=lambda name: states[name].number)
-        self._see(view, states[latest])
+        self._update_cache(view, states[latest])
         return latest, states[latest]
 
     def _swap(self, name: str, view: str, number: int, raw: bytes) -> bool:
@@ -121,32 +121,32 @@ class Ledgers:
             (rows,) = self._database.at(target, _INSERT, [(view, 1, raw)])
         return bool(rows[0][0])
 
-    def _look(self, views: list[str]) -> list[Seen]:
+    def _fetch(self, views: list[str]) -> list[CachedLedger]:
         """Reads ledgers from one data center, or on first use from all to find the newest."""
-        now, names = self._clock.now(), self._database.data_centres.to_read()
+        now, names = self._clock.now(), self._database.data_centres.read_order()
         values = [(view,) for view in views]
-        if all(view in self._seen for view in views):
-            results = [self._database.many(_READ, values)]
+        if all(view in self._cache for view in views):
+            results = [self._database.execute_many(_READ, values)]
         else:
             results = list(self._database.each(names, _READ, values).values())
         for result in results:
             for view, rows in zip(views, result, strict=True):
-                self._see(view, _seen(view, rows, now))
-        return [self._seen[view] for view in views]
+                self._update_cache(view, _parse_ledger(view, rows, now))
+        return [self._cache[view] for view in views]
 
-    def _see(self, view: str, snapshot: Seen) -> Seen:
+    def _update_cache(self, view: str, snapshot: CachedLedger) -> CachedLedger:
         """Caches a ledger unless a later state is cached; returns the later one."""
         with self._lock:
-            current = self._seen.get(view)
+            current = self._cache.get(view)
             if current is None or current.number <= snapshot.number:
-                self._seen[view] = current = snapshot
+                self._cache[view] = current = snapshot
             return current
 
     def _is_due(self, view: str, now: int) -> bool:
-        snapshot = self._seen.get(view)
-        return snapshot is None or self._turns.is_due(view, snapshot.at, now)
+        snapshot = self._cache.get(view)
+        return snapshot is None or self._refresh.is_due(view, snapshot.at, now)
 
 
-def _seen(view: str, rows: list[Row], at: int) -> Seen:
+def _parse_ledger(view: str, rows: list[Row], at: int) -> CachedLedger:
     number, raw = rows[0] if rows else (0, None)
-    return Seen(Ledger() if raw is None else opened(view, raw), number, at)
+    return CachedLedger(Ledger() if raw is None else unpack_ledger(view, raw), number, at)

@@ -6,17 +6,22 @@ import uuid
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from tondo.features.errors import Unavailable
-from tondo.features.online.cassandra.cells import Kept, entity_of, head_timestamp, packed_head_cell
+from tondo.features.online.cassandra.cells import (
+    StoredPosition,
+    head_timestamp,
+    pack_head_cell,
+    partition_key,
+)
 from tondo.features.online.cassandra.connection import Database, Row, Statement
-from tondo.features.online.cassandra.ledger import Part
-from tondo.features.online.sealing import sealed_cell
-from tondo.features.online.store import Cell, Head, in_portions
+from tondo.features.online.cassandra.ledger import VersionPart
+from tondo.features.online.sealing import seal_cell
+from tondo.features.online.store import Cell, Head, batch_cells
 
 _BUCKETS = 64
 _CHUNK_CELLS, _CHUNK_BYTES = 512, 1 << 20
-_REMEMBERED = 200_000
+_MAX_TRACKED_ENTITIES = 200_000
 
-_ONE = "WHERE entity = ? AND feature_view = ? AND version = ? AND part = ?"
+_WHERE_CELL = "WHERE entity = ? AND feature_view = ? AND version = ? AND part = ?"
 _WRITE = Statement(
     "INSERT INTO {keyspace}.cells (entity, feature_view, version, part, cell) "
     "VALUES (?, ?, ?, ?, ?) USING TIMESTAMP ?"
@@ -25,35 +30,41 @@ _READ = Statement(
     "SELECT part, cell FROM {keyspace}.cells "
     "WHERE entity = ? AND (feature_view, version, part) IN ?"
 )
-_HAS = Statement(f"SELECT part FROM {{keyspace}}.cells {_ONE}")
-_REMOVE = Statement(f"DELETE FROM {{keyspace}}.cells USING TIMESTAMP ? {_ONE}")
-_WRITTEN = Statement(f"SELECT WRITETIME(cell) FROM {{keyspace}}.cells {_ONE}")
-_LIST = Statement(
+_EXISTS = Statement(f"SELECT part FROM {{keyspace}}.cells {_WHERE_CELL}")
+_REMOVE = Statement(f"DELETE FROM {{keyspace}}.cells USING TIMESTAMP ? {_WHERE_CELL}")
+_READ_WRITE_TIME = Statement(f"SELECT WRITETIME(cell) FROM {{keyspace}}.cells {_WHERE_CELL}")
+_WRITE_MANIFEST = Statement(
     "INSERT INTO {keyspace}.manifests (part, bucket, chunk, entities) VALUES (?, ?, ?, ?)"
 )
-_LISTED = Statement("SELECT entities FROM {keyspace}.manifests WHERE part = ? AND bucket = ?")
-_LISTS = Statement("SELECT chunk, entities FROM {keyspace}.manifests WHERE part = ? AND bucket = ?")
-_UNLIST_ONE = Statement(
+_READ_MANIFEST = Statement(
+    "SELECT entities FROM {keyspace}.manifests WHERE part = ? AND bucket = ?"
+)
+_READ_MANIFEST_CHUNKS = Statement(
+    "SELECT chunk, entities FROM {keyspace}.manifests WHERE part = ? AND bucket = ?"
+)
+_DELETE_MANIFEST_CHUNK = Statement(
     "DELETE FROM {keyspace}.manifests WHERE part = ? AND bucket = ? AND chunk = ?"
 )
-_UNLIST = Statement("DELETE FROM {keyspace}.manifests WHERE part = ? AND bucket = ?")
+_DELETE_MANIFEST = Statement("DELETE FROM {keyspace}.manifests WHERE part = ? AND bucket = ?")
 
-Place = tuple[str, int, str]
+PartKey = tuple[str, int, str]
 """The view, the version's number, and the part's name."""
-Behind = tuple[tuple[str, Head | None], ...]
+LaggingDataCenters = tuple[tuple[str, Head | None], ...]
 """Data centers that lack part of a head, and the position up to which each has everything."""
-_MOST_CELLS = 50_000
+_MAX_BACKLOG_CELLS = 50_000
 
 
-class Parts:
+class PartStore:
     """Reads, writes and deletes the cells of a store's tails and heads."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._listed_here: set[tuple[str, bytes]] = set()
+        self._manifest_cache: set[tuple[str, bytes]] = set()
         self.backlog = Backlog(database.data_centres.all)
 
-    def fill_tail(self, view: str, tail: Part, cells: Iterable[Cell]) -> tuple[int, frozenset[str]]:
+    def fill_tail(
+        self, view: str, tail: VersionPart, cells: Iterable[Cell]
+    ) -> tuple[int, frozenset[str]]:
         """Writes a tail. Returns the cell count and the data centers with a complete copy.
 
         If a key occurs twice, its last cell counts. Keys out of order cost a read each, to find out
@@ -61,38 +72,40 @@ class Parts:
         """
         count, acked_by = 0, frozenset(self._database.data_centres.all)
         max_key: bytes | None = None
-        for index, chunk in enumerate(in_portions(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
+        for index, chunk in enumerate(batch_cells(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
             out_of_order = [] if max_key is None else [key for key in chunk if key <= max_key]
             count += len(chunk) - self._count(view, tail, out_of_order)
             max_key = max(chunk) if max_key is None else max(max_key, *chunk)
-            sealed = {key: sealed_cell(key, cell) for key, cell in chunk.items()}
-            entities = {entity_of(key): cell for key, cell in sealed.items()}
-            self._enter(tail.name, list(entities))
+            sealed = {key: seal_cell(key, cell) for key, cell in chunk.items()}
+            entities = {partition_key(key): cell for key, cell in sealed.items()}
+            self._add_to_manifest(tail.name, list(entities))
             acked_by &= self._put(view, tail, entities, tail.since + index)
-        return count, _complete_copies(acked_by)
+        return count, _require_complete_copy(acked_by)
 
     def fill_head(
-        self, view: str, head: Part, cells: Mapping[bytes, bytes], position: Kept
+        self, view: str, head: VersionPart, cells: Mapping[bytes, bytes], position: StoredPosition
     ) -> tuple[dict[bytes, bytes], frozenset[str]]:
         """Writes cells of a head at a position; stored cells of a later position stay.
 
         Returns the written cells, including those that a data center had missed, and the data
         centres that have all of them.
         """
-        new = {entity_of(key): packed_head_cell(key, c, position.head) for key, c in cells.items()}
-        all_cells = self.backlog.with_owed(head.name, new)
+        new = {
+            partition_key(key): pack_head_cell(key, c, position.head) for key, c in cells.items()
+        }
+        all_cells = self.backlog.with_pending(head.name, new)
         timestamp = head_timestamp(head.name, position)
         acked_by = frozenset(self._database.data_centres.all)
-        for chunk in in_portions(all_cells.items(), _CHUNK_BYTES, _CHUNK_CELLS):
-            self._enter_new(head.name, list(chunk))
+        for chunk in batch_cells(all_cells.items(), _CHUNK_BYTES, _CHUNK_CELLS):
+            self._add_new_to_manifest(head.name, list(chunk))
             acked_by &= self._put(view, head, chunk, timestamp)
-        return all_cells, _complete_copies(acked_by)
+        return all_cells, _require_complete_copy(acked_by)
 
     def read(
-        self, data_centre: str, places: Mapping[bytes, Sequence[Place]]
+        self, data_centre: str, places: Mapping[bytes, Sequence[PartKey]]
     ) -> dict[tuple[bytes, str], bytes]:
         """The existing cells by key and part, read with one statement for each entity."""
-        queries = [(entity_of(key), list(parts)) for key, parts in places.items()]
+        queries = [(partition_key(key), list(parts)) for key, parts in places.items()]
         results = self._database.at(data_centre, _READ, queries)
         return {
             (key, part): cell
@@ -100,42 +113,48 @@ class Parts:
             for part, cell in rows
         }
 
-    def remove(self, view: str, part: Part, timestamp: int) -> None:
+    def remove(self, view: str, part: VersionPart, timestamp: int) -> None:
         """Removes all cells of a part, then its manifest; can be repeated after an interruption."""
         for bucket in range(_BUCKETS):
-            for (entities,) in self._database.rows(_LISTED, (part.name, bucket)):
+            for (entities,) in self._database.rows(_READ_MANIFEST, (part.name, bucket)):
                 rows = [(timestamp, entity, view, part.number, part.name) for entity in entities]
                 self._database.write(_REMOVE, rows)
-            self._database.write(_UNLIST, [(part.name, bucket)])
+            self._database.write(_DELETE_MANIFEST, [(part.name, bucket)])
 
-    def erase(self, view: str, part: Part, keys: Collection[bytes]) -> int:
+    def erase(self, view: str, part: VersionPart, keys: Collection[bytes]) -> int:
         """Removes entities from a part and its manifest; returns the number of removed cells.
 
         A head's writer may write the entities again later, because the removal has the timestamp of
         the removed cell.
         """
-        entities = {entity_of(key) for key in keys}
+        entities = {partition_key(key) for key in keys}
         queries = [(entity, view, part.number, part.name) for entity in entities]
         write_times: dict[Row, int] = {}
         for name in self._database.data_centres.all:
-            for row, rows in zip(queries, self._database.at(name, _WRITTEN, queries), strict=True):
+            for row, rows in zip(
+                queries, self._database.at(name, _READ_WRITE_TIME, queries), strict=True
+            ):
                 if rows:
                     write_times[row] = max(rows[0][0], write_times.get(row, 0))
         cells = [(timestamp, *row) for row, timestamp in write_times.items()]
         self._database.write_everywhere(_REMOVE, cells)
         for bucket in range(_BUCKETS):
-            for chunk, manifest in self._database.rows(_LISTS, (part.name, bucket)):
+            for chunk, manifest in self._database.rows(_READ_MANIFEST_CHUNKS, (part.name, bucket)):
                 remaining = [entity for entity in manifest if entity not in entities]
                 if not remaining:
-                    self._database.write_everywhere(_UNLIST_ONE, [(part.name, bucket, chunk)])
+                    self._database.write_everywhere(
+                        _DELETE_MANIFEST_CHUNK, [(part.name, bucket, chunk)]
+                    )
                 elif len(remaining) < len(manifest):
-                    self._database.write_everywhere(_LIST, [(part.name, bucket, chunk, remaining)])
-        self._listed_here -= {(part.name, entity) for entity in entities}
+                    self._database.write_everywhere(
+                        _WRITE_MANIFEST, [(part.name, bucket, chunk, remaining)]
+                    )
+        self._manifest_cache -= {(part.name, entity) for entity in entities}
         self.backlog.forget(part.name, entities)
         return len(cells)
 
     def _put(
-        self, view: str, part: Part, entities: Mapping[bytes, bytes], timestamp: int
+        self, view: str, part: VersionPart, entities: Mapping[bytes, bytes], timestamp: int
     ) -> frozenset[str]:
         rows = [
             (entity, view, part.number, part.name, cell, timestamp)
@@ -143,27 +162,27 @@ class Parts:
         ]
         return self._database.write(_WRITE, rows)
 
-    def _enter(self, name: str, entities: list[bytes]) -> None:
+    def _add_to_manifest(self, name: str, entities: list[bytes]) -> None:
         """Lists entities in a part's manifest."""
         chunk = uuid.uuid4()
-        self._database.write(_LIST, [(name, chunk.int % _BUCKETS, chunk, entities)])
+        self._database.write(_WRITE_MANIFEST, [(name, chunk.int % _BUCKETS, chunk, entities)])
 
-    def _enter_new(self, name: str, entities: list[bytes]) -> None:
+    def _add_new_to_manifest(self, name: str, entities: list[bytes]) -> None:
         """Lists entities in a part's manifest, except those that this process listed recently."""
-        new = [entity for entity in entities if (name, entity) not in self._listed_here]
+        new = [entity for entity in entities if (name, entity) not in self._manifest_cache]
         if new:
-            self._enter(name, new)
-            if len(self._listed_here) > _REMEMBERED:
-                self._listed_here.clear()
-            self._listed_here.update((name, entity) for entity in new)
+            self._add_to_manifest(name, new)
+            if len(self._manifest_cache) > _MAX_TRACKED_ENTITIES:
+                self._manifest_cache.clear()
+            self._manifest_cache.update((name, entity) for entity in new)
 
-    def _count(self, view: str, tail: Part, keys: list[bytes]) -> int:
+    def _count(self, view: str, tail: VersionPart, keys: list[bytes]) -> int:
         """Counts the keys that are already in the tail."""
-        rows = [(entity_of(key), view, tail.number, tail.name) for key in keys]
-        return sum(bool(rows_of_key) for rows_of_key in self._database.many(_HAS, rows))
+        rows = [(partition_key(key), view, tail.number, tail.name) for key in keys]
+        return sum(bool(rows_of_key) for rows_of_key in self._database.execute_many(_EXISTS, rows))
 
 
-def _complete_copies(acked_by: frozenset[str]) -> frozenset[str]:
+def _require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
     if not acked_by:
         raise Unavailable(
             "no data center has all of the written cells, because each was down for a while",
@@ -183,21 +202,25 @@ class Backlog:
 
     def __init__(self, data_centres: Collection[str]) -> None:
         self._all = tuple(data_centres)
-        self._owed: dict[str, dict[bytes, bytes]] = {}
+        self._pending: dict[str, dict[bytes, bytes]] = {}
 
-    def with_owed(self, part: str, cells: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    def with_pending(self, part: str, cells: dict[bytes, bytes]) -> dict[bytes, bytes]:
         """The cells of a flush, and those of earlier ones that a data center has missed."""
-        pending = self._owed.get(part)
+        pending = self._pending.get(part)
         return cells if pending is None else {**pending, **cells}
 
     def after(
-        self, part: str, before: Kept, cells: Mapping[bytes, bytes], acked_by: Collection[str]
-    ) -> Behind:
+        self,
+        part: str,
+        before: StoredPosition,
+        cells: Mapping[bytes, bytes],
+        acked_by: Collection[str],
+    ) -> LaggingDataCenters:
         """Records which data centers acknowledged a flush, and returns those still behind."""
         if len(acked_by) == len(self._all) and not before.behind:
-            self._owed.pop(part, None)
+            self._pending.pop(part, None)
             return ()
-        has_full_backlog = not before.behind or part in self._owed
+        has_full_backlog = not before.behind or part in self._pending
         previous = None if before.again < 0 else before.head
         behind = dict(before.behind)
         for name in self._all:
@@ -205,13 +228,13 @@ class Backlog:
                 behind.setdefault(name, previous)
             elif has_full_backlog:
                 behind.pop(name, None)
-        if behind and has_full_backlog and len(cells) <= _MOST_CELLS:
-            self._owed[part] = dict(cells)
+        if behind and has_full_backlog and len(cells) <= _MAX_BACKLOG_CELLS:
+            self._pending[part] = dict(cells)
         else:
-            self._owed.pop(part, None)
+            self._pending.pop(part, None)
         return tuple(sorted(behind.items()))
 
     def forget(self, part: str, entities: Collection[bytes]) -> None:
         """Forgets the missed cells of these entities, because they are erased."""
         for entity in entities:
-            self._owed.get(part, {}).pop(entity, None)
+            self._pending.get(part, {}).pop(entity, None)

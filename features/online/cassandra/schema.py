@@ -10,7 +10,7 @@ from cassandra import CoordinationFailure, DriverException, InvalidRequest
 
 from tondo.features.errors import BadInput, Unavailable
 
-_SECONDS = 60.0
+_TIMEOUT_S = 60.0
 
 TABLES = (
     # Each entity is one partition. A part is a whole tail or a head.
@@ -29,7 +29,7 @@ TABLES = (
         PRIMARY KEY ((part, bucket), chunk))""",
 )
 _STRATEGY = "NetworkTopologyStrategy"
-_NAMES = ("cells", "ledgers", "positions", "manifests")
+_TABLE_NAMES = ("cells", "ledgers", "positions", "manifests")
 COMPARE_SCHEMAS = (
     "A newly started node needs a moment to receive the schema. If the error persists, run "
     "`nodetool describecluster` to check that all nodes have the same schema."
@@ -37,7 +37,7 @@ COMPARE_SCHEMAS = (
 _INCOMPATIBLE_SCHEMA = 3  # a RequestFailureReason of Cassandra
 
 
-def checked_keyspace(name: str) -> str:
+def validate_keyspace(name: str) -> str:
     """Returns a keyspace name if it is safe to interpolate into CQL; otherwise raises BadInput."""
     if not re.fullmatch(r"[a-z][a-z0-9_]{0,47}", name):
         raise BadInput(
@@ -56,22 +56,22 @@ def create_schema(
     """
     metadata = session.cluster.metadata.keyspaces.get(keyspace)
     if metadata is None:
-        _until_agreed(session.cluster)
+        _wait_for_schema_agreement(session.cluster)
         metadata = session.cluster.metadata.keyspaces.get(keyspace)
     if metadata is None:
         copies = dict.fromkeys(data_centres, replication)
         session.execute(
             f"CREATE KEYSPACE IF NOT EXISTS {keyspace} WITH replication = {_replication(copies)}",
-            timeout=_SECONDS,
+            timeout=_TIMEOUT_S,
         )
     elif len(data_centres) > 1:
-        _check_copies(keyspace, metadata.replication_strategy, data_centres, replication)
-    if metadata is None or not metadata.tables.keys() >= set(_NAMES):
+        _check_replication(keyspace, metadata.replication_strategy, data_centres, replication)
+    if metadata is None or not metadata.tables.keys() >= set(_TABLE_NAMES):
         for table in TABLES:
-            session.execute(table.format(keyspace=keyspace), timeout=_SECONDS)
+            session.execute(table.format(keyspace=keyspace), timeout=_TIMEOUT_S)
 
 
-def _until_agreed(cluster: Any) -> None:
+def _wait_for_schema_agreement(cluster: Any) -> None:
     """Waits until all nodes agree on the schema. Raises Unavailable on timeout.
 
     The driver reports no keyspaces while nodes disagree, so without waiting, the tables could be
@@ -89,7 +89,7 @@ def _replication(copies: Mapping[str, int]) -> str:
     return f"{{'class': '{_STRATEGY}'{factors}}}"
 
 
-def _check_copies(
+def _check_replication(
     keyspace: str, strategy: Any, data_centres: Sequence[str], replication: int
 ) -> None:
     """Raises BadInput for a data center without replicas, where every quorum would be empty."""

@@ -18,28 +18,28 @@ from tondo.features.online import catalog
 from tondo.features.online.cassandra.cells import (
     new_head,
     new_tail,
-    opened_head_cell,
     removal_timestamp,
+    unpack_head_cell,
 )
-from tondo.features.online.cassandra.connection import Database, first_answer
-from tondo.features.online.cassandra.ledger import Ledger, Part
+from tondo.features.online.cassandra.connection import Database, first_success
+from tondo.features.online.cassandra.ledger import Ledger, VersionPart
 from tondo.features.online.cassandra.ledgers import Ledgers
-from tondo.features.online.cassandra.parts import Parts, Place
+from tondo.features.online.cassandra.parts import PartKey, PartStore
 from tondo.features.online.cassandra.positions import Positions
-from tondo.features.online.catalog import Entry
-from tondo.features.online.sealing import opened_cell
-from tondo.features.online.store import Cell, EntityKey, Found, Head, OnlineStore, Version
+from tondo.features.online.catalog import VersionEntry
+from tondo.features.online.sealing import unseal_cell
+from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
 from tondo.features.system.clock import Clock
 
 GRACE_S = 600.0
 """How long dropped versions can still be read, in seconds."""
 
-LIFE_S = 1.0
+CACHE_TTL_S = 1.0
 """How long versions and positions are cached, in seconds."""
 
 _SECOND = 1_000_000
-_EVER = (1 << 63) - 1
-_TRIES = 3
+_MAX_TIME = (1 << 63) - 1
+_MAX_ATTEMPTS = 3
 
 
 class CassandraStore(OnlineStore):
@@ -51,7 +51,12 @@ class CassandraStore(OnlineStore):
     """
 
     def __init__(
-        self, database: Database, *, clock: Clock, grace_s: float = GRACE_S, life_s: float = LIFE_S
+        self,
+        database: Database,
+        *,
+        clock: Clock,
+        grace_s: float = GRACE_S,
+        life_s: float = CACHE_TTL_S,
     ) -> None:
         self._database = database
         self._clock = clock
@@ -59,7 +64,7 @@ class CassandraStore(OnlineStore):
         life_us = int(life_s * _SECOND)
         self._ledgers = Ledgers(database, clock, life_us)
         self._positions = Positions(database, clock, life_us)
-        self._parts = Parts(database)
+        self._parts = PartStore(database)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         """Stores the complete tail of a version and returns its number of cells.
@@ -68,7 +73,7 @@ class CassandraStore(OnlineStore):
         """
         view, ledgers = version.view, self._ledgers
         now = self._clock.now()
-        tail = Part(version.number, new_tail(now), now)
+        tail = VersionPart(version.number, new_tail(now), now)
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
             count, acked_by = self._parts.fill_tail(view, tail, cells)
@@ -102,8 +107,8 @@ class CassandraStore(OnlineStore):
         before = self._positions.now(version.view, name)
         if head.offset < before.head.offset:
             return
-        position = before.followed_by(head)
-        part = Part(version.number, name, 0)
+        position = before.advance_to(head)
+        part = VersionPart(version.number, name, 0)
         all_cells, acked_by = self._parts.fill_head(version.view, part, new, position)
         behind = self._parts.backlog.after(name, before, all_cells, acked_by)
         self._positions.write(name, dataclasses.replace(position, behind=behind))
@@ -112,15 +117,15 @@ class CassandraStore(OnlineStore):
         self._ledgers.change(
             version.view,
             lambda ledger: ledger.with_entries(
-                catalog.promoted(ledger.entries, version), self._clock.now()
+                catalog.with_current_version(ledger.entries, version), self._clock.now()
             ),
         )
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        return catalog.published(self._ledgers.now(view).entries)
+        return catalog.published_versions(self._ledgers.now(view).entries)
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
-        for _ in range(_TRIES):
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
+        for _ in range(_MAX_ATTEMPTS):
             started_at = self._clock.now()
             results = self._answered(entities, at)
             # A process that was suspended may have read a version while it was being removed.
@@ -151,7 +156,7 @@ class CassandraStore(OnlineStore):
             ledger = self._ledgers.now(view)
             for name, views in incomplete.items():
                 try:
-                    entry = _entry_at(ledger, _EVER, name, strict=True)
+                    entry = _entry_at(ledger, _MAX_TIME, name, strict=True)
                     if entry is not None:
                         self._moment(entry, name, strict=True)
                 except Lacking:
@@ -176,14 +181,14 @@ class CassandraStore(OnlineStore):
         self._ledgers.change(
             version.view,
             lambda ledger: ledger.with_entries(
-                catalog.dropped(ledger.entries, version), self._clock.now()
+                catalog.without_version(ledger.entries, version), self._clock.now()
             ),
         )
         self._sweep(version.view)
 
-    def _answered(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def _answered(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         """Reads from the first data center with complete data, or else the first to respond."""
-        names = self._database.data_centres.to_read()
+        names = self._database.data_centres.read_order()
         behind: list[str] = []
         for name in names[:-1]:
             try:
@@ -197,9 +202,11 @@ class CassandraStore(OnlineStore):
         except Unavailable:
             if not behind:
                 raise
-        return first_answer(behind, lambda name: self._read(name, entities, at, strict=False))
+        return first_success(behind, lambda name: self._read(name, entities, at, strict=False))
 
-    def _read(self, name: str, entities: Sequence[EntityKey], at: int, strict: bool) -> list[Found]:
+    def _read(
+        self, name: str, entities: Sequence[EntityKey], at: int, strict: bool
+    ) -> list[EntityCells]:
         """Reads from one data center. If ``strict``, raises Lacking for incomplete data."""
         ledgers = self._ledgers.seen(view for view, _ in entities)
         entries = {
@@ -208,20 +215,20 @@ class CassandraStore(OnlineStore):
         positions = {
             view: self._moment(entry, name, strict) for view, entry in entries.items() if entry
         }
-        parts_by_key: dict[bytes, list[Place]] = {}
+        parts_by_key: dict[bytes, list[PartKey]] = {}
         for view, key in dict.fromkeys(entities):
             entry = entries[view]
             if entry is not None:
-                parts_by_key.setdefault(key, []).extend(_places(entry))
+                parts_by_key.setdefault(key, []).extend(_part_keys(entry))
         cells = self._parts.read(name, parts_by_key) if parts_by_key else {}
         return [
-            Found()
+            EntityCells()
             if (entry := entries[view]) is None
-            else _found(entry, key, cells, positions[view])
+            else _entity_cells(entry, key, cells, positions[view])
             for view, key in entities
         ]
 
-    def _moment(self, entry: Entry, data_centre: str, strict: bool) -> list[Head]:
+    def _moment(self, entry: VersionEntry, data_centre: str, strict: bool) -> list[Head]:
         """For each partition, the minimum position of a version's head in a data center."""
         names = [name for name in entry.heads if name is not None]
         positions = dict(zip(names, self._positions.seen(entry.version.view, names), strict=True))
@@ -275,12 +282,12 @@ class Lacking(Unavailable):
         )
 
 
-def _entry_at(ledger: Ledger, at: int, data_centre: str, strict: bool) -> Entry | None:
+def _entry_at(ledger: Ledger, at: int, data_centre: str, strict: bool) -> VersionEntry | None:
     """Returns the version for a query time, or an earlier one if it is incomplete locally."""
-    version = catalog.version_at(catalog.published(ledger.entries), at)
+    version = catalog.version_at(catalog.published_versions(ledger.entries), at)
     if version is None:
         return None
-    entries = ledger.whole_in(data_centre)
+    entries = ledger.complete_versions(data_centre)
     available = [entry.version for entry in entries]
     if version not in available:
         if strict or not available:
@@ -289,19 +296,22 @@ def _entry_at(ledger: Ledger, at: int, data_centre: str, strict: bool) -> Entry 
     return catalog.entry_of(entries, version)
 
 
-def _places(entry: Entry) -> list[Place]:
+def _part_keys(entry: VersionEntry) -> list[PartKey]:
     version = entry.version
-    return [(version.view, version.number, name) for name in catalog.names_of(entry)]
+    return [(version.view, version.number, name) for name in catalog.piece_names(entry)]
 
 
-def _found(
-    entry: Entry, key: bytes, cells: Mapping[tuple[bytes, str], bytes], positions: Sequence[Head]
-) -> Found:
+def _entity_cells(
+    entry: VersionEntry,
+    key: bytes,
+    cells: Mapping[tuple[bytes, str], bytes],
+    positions: Sequence[Head],
+) -> EntityCells:
     """Decodes an entity's cells. Each head uses the later of its own and its cell's position."""
     description = f"a cell of {entry.version.view}"
     assert entry.tail is not None, "a version is published with its tail"
     raw = cells.get((key, entry.tail.name))
-    tail = None if raw is None else opened_cell(key, raw, description)
+    tail = None if raw is None else unseal_cell(key, raw, description)
     heads: list[bytes | None] = []
     head_positions: list[Head] = []
     for name, position in zip(entry.heads, positions, strict=True):
@@ -310,7 +320,7 @@ def _found(
             heads.append(None)
             head_positions.append(position)
             continue
-        cell_position, cell = opened_head_cell(key, raw, description)
+        cell_position, cell = unpack_head_cell(key, raw, description)
         heads.append(cell)
         head_positions.append(cell_position if cell_position.offset > position.offset else position)
-    return Found(entry.version, tail, tuple(heads), tuple(head_positions))
+    return EntityCells(entry.version, tail, tuple(heads), tuple(head_positions))

@@ -8,28 +8,28 @@ from __future__ import annotations
 
 import threading
 
-_REMEMBERED = 10_000
+_MAX_CLAIMS = 10_000
 
 
-class Turns:
+class EarlyRefresh:
     """Selects one reader to refresh each value during the last quarter of its TTL."""
 
     def __init__(self, life_us: int) -> None:
-        self._life_us = life_us
-        self._taken: dict[str, int] = {}
+        self._ttl_us = life_us
+        self._claims: dict[str, int] = {}
         self._lock = threading.Lock()
 
     def is_due(self, name: str, read_at: int, now: int) -> bool:
         """Whether the caller must read a value again that was last read at ``read_at`` (UTC µs)."""
         age = now - read_at
-        if not 0 <= age < self._life_us:
+        if not 0 <= age < self._ttl_us:
             return True
-        if age < self._life_us * 3 // 4:
+        if age < self._ttl_us * 3 // 4:
             return False
         with self._lock:
-            if self._taken.get(name) == read_at:
+            if self._claims.get(name) == read_at:
                 return False
-            if len(self._taken) >= _REMEMBERED:
-                self._taken.clear()
-            self._taken[name] = read_at
+            if len(self._claims) >= _MAX_CLAIMS:
+                self._claims.clear()
+            self._claims[name] = read_at
             return True

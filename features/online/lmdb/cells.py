@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Any
 from zlib import crc32
 
-from tondo.features.online.sealing import RESIDUE, damaged, pack_head, sealed_cell, unpack_head
-from tondo.features.online.store import Found, Head, Version
+from tondo.features.online.sealing import RESIDUE, damage_error, pack_head, seal_cell, unpack_head
+from tondo.features.online.store import EntityCells, Head, Version
 
 _KEY_BYTES = 511  # LMDB's limit
 _POSITION = bytes(_KEY_BYTES)  # the key of a head's position; no cell has it
@@ -18,7 +18,7 @@ _POSITION = bytes(_KEY_BYTES)  # the key of a head's position; no cell has it
 Get = Callable[[bytes], Any]
 """Looks up a stored key in one file, in one transaction; returns bytes or None."""
 
-Moment = tuple[Version, Get, Sequence[Get | None], tuple[Head, ...]]
+ReadSnapshot = tuple[Version, Get, Sequence[Get | None], tuple[Head, ...]]
 """A version, lookups in its tail and in each head, and the heads' positions."""
 
 
@@ -43,7 +43,7 @@ class VersionFiles:
     never: Head
     positions: tuple[Head, ...] = ()
 
-    def moment(self) -> Moment:
+    def moment(self) -> ReadSnapshot:
         """Opens a snapshot of the version, which stays readable while it is referenced."""
         tail = self.tail().get
         if not self.heads:
@@ -58,7 +58,7 @@ class VersionFiles:
             txn = head.begin()
             txn_id, position = head.known
             if txn_id != txn.id():  # decoding costs more than everything else here
-                position = position_of(txn)
+                position = read_position(txn)
                 head.known = txn.id(), position
             gets.append(txn.get)
             positions.append(position)
@@ -68,7 +68,7 @@ class VersionFiles:
         return self.version, tail, gets, cached_positions
 
 
-def find(moment: Moment, key: bytes) -> Found:
+def find(moment: ReadSnapshot, key: bytes) -> EntityCells:
     """Looks up an entity's cells. Raises DamagedData if a cell is corrupt."""
     version, tail, heads, positions = moment
     stored = key if 0 < len(key) < _KEY_BYTES else stored_key(key)
@@ -76,19 +76,19 @@ def find(moment: Moment, key: bytes) -> Found:
     cell = tail(stored)
     if cell is not None:
         if crc32(cell, seed) != RESIDUE:
-            raise damaged(f"a cell of {version.view}")
+            raise damage_error(f"a cell of {version.view}")
         cell = cell[:-4]
     if not heads:
-        return Found(version, cell)
+        return EntityCells(version, cell)
     cells = []
     for get in heads:
         raw = None if get is None else get(stored)
         if raw is not None:
             if crc32(raw, seed) != RESIDUE:
-                raise damaged(f"a cell of {version.view}")
+                raise damage_error(f"a cell of {version.view}")
             raw = raw[:-4]
         cells.append(raw)
-    return Found(version, cell, tuple(cells), positions)
+    return EntityCells(version, cell, tuple(cells), positions)
 
 
 def stored_key(key: bytes) -> bytes:
@@ -98,11 +98,11 @@ def stored_key(key: bytes) -> bytes:
     return (hashlib.sha256(key).digest() * 16)[:_KEY_BYTES]
 
 
-def position_of(txn: Any) -> Head:
+def read_position(txn: Any) -> Head:
     """A head's position in a transaction. Raises DamagedData if it is corrupt."""
     raw = txn.get(_POSITION)
     if raw is None or crc32(raw, crc32(_POSITION)) != RESIDUE:
-        raise damaged("the position of a head")
+        raise damage_error("the position of a head")
     return unpack_head(raw[:-4])
 
 
@@ -111,8 +111,8 @@ def write_to_head(environment: Any, rows: list[tuple[bytes, bytes]], head: Head)
     environment.reader_check()
     packed = pack_head(head)
     with environment.begin(write=True) as txn:
-        if txn.stat()["entries"] and head.offset < position_of(txn).offset:
+        if txn.stat()["entries"] and head.offset < read_position(txn).offset:
             return
         for key, cell in rows:
             txn.put(key, cell)
-        txn.put(_POSITION, sealed_cell(_POSITION, packed))
+        txn.put(_POSITION, seal_cell(_POSITION, packed))

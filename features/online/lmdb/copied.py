@@ -15,7 +15,7 @@ from pathlib import Path
 from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.lmdb.files import open_environment
 from tondo.features.online.lmdb.store import LmdbStore
-from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
+from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.system.storage import Storage, folder_on_disk
 
 _CATALOG = "versions.lmdb"
@@ -34,12 +34,12 @@ class CopiedStore(OnlineReads):
         self._shared = shared if isinstance(shared, Storage) else folder_on_disk(shared)
         self._copy: LmdbStore | None = None
         self._stamp: Stamp | None = None
-        self._refreshing = threading.Lock()
+        self._refresh_lock = threading.Lock()
 
     def versions(self, view: str) -> tuple[Version, ...]:
         return self._current().versions(view)
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         return self._current().read(entities, at)
 
     def refresh(self) -> bool:
@@ -47,8 +47,8 @@ class CopiedStore(OnlineReads):
 
         Raises DamagedData or Unavailable if it cannot be read, and keeps the previous copy.
         """
-        with self._refreshing:
-            stamp = self._stamped()
+        with self._refresh_lock:
+            stamp = self._read_stamp()
             if stamp == self._stamp:
                 return False
             self._copy = None if stamp is None else self._copied()
@@ -85,7 +85,7 @@ class CopiedStore(OnlineReads):
             store.open_all()
             return store
 
-    def _stamped(self) -> Stamp | None:
+    def _read_stamp(self) -> Stamp | None:
         files = {file.base_name: file for file in self._shared.found()}
         catalog = files.get(_CATALOG)
         return None if catalog is None else (catalog.mtime_ns, catalog.size)

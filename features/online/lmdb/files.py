@@ -18,18 +18,18 @@ import lmdb
 
 from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.lmdb.cells import stored_key
-from tondo.features.online.sealing import damaged, sealed_cell
-from tondo.features.online.store import Cell, in_portions
+from tondo.features.online.sealing import damage_error, seal_cell
+from tondo.features.online.store import Cell, batch_cells
 from tondo.features.system.files import sync_folder
 
 _TAIL_BYTES = 1 << 30  # doubled as often as necessary while a tail is built
 _PORTION_BYTES = 16 << 20
-_SPARE = 8  # read transactions that are kept for reuse: ten times faster than new ones
+_SPARE_TXNS = 8  # read transactions that are kept for reuse: ten times faster than new ones
 
-_OPEN_ALREADY = "already open in this process"
+_ALREADY_OPEN = "already open in this process"
 _CLOSING_TRIES, _CLOSING_SECONDS = 100, 0.01
 
-_DAMAGED = (
+_CORRUPTION_ERRORS = (
     FileNotFoundError,
     lmdb.CorruptedError,
     lmdb.InvalidError,
@@ -39,12 +39,12 @@ _DAMAGED = (
 
 # LMDB forbids opening a file twice in a process, but two stores may have the same root.
 _ENVIRONMENTS: weakref.WeakValueDictionary[tuple[int, int], Any] = weakref.WeakValueDictionary()
-_OPENING = threading.Lock()
+_OPEN_LOCK = threading.Lock()
 
 
 def build_tail(path: Path, cells: Iterable[Cell]) -> int:
     """Fills a new file and returns its number of cells, once all are on disk."""
-    return _build(path, ((stored_key(key), sealed_cell(key, cell)) for key, cell in cells))
+    return _build(path, ((stored_key(key), seal_cell(key, cell)) for key, cell in cells))
 
 
 def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes]) -> None:
@@ -58,16 +58,16 @@ def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes])
 
 def _build(path: Path, rows: Iterable[tuple[bytes, bytes]]) -> int:
     with _open(path, map_size=_TAIL_BYTES, lock=False, sync=False) as environment:
-        for batch in in_portions(rows, _PORTION_BYTES):
+        for batch in batch_cells(rows, _PORTION_BYTES):
             # LMDB splits fewer pages if the keys are sorted.
-            while not _added(environment, sorted(batch.items())):
+            while not _try_write(environment, sorted(batch.items())):
                 environment.set_mapsize(2 * environment.info()["map_size"])
         environment.sync(True)
         sync_folder(path.parent)
         return int(environment.stat()["entries"])
 
 
-def _added(environment: Any, rows: list[tuple[bytes, bytes]]) -> bool:
+def _try_write(environment: Any, rows: list[tuple[bytes, bytes]]) -> bool:
     try:
         with environment.begin(write=True) as txn:
             for key, cell in rows:
@@ -79,28 +79,28 @@ def _added(environment: Any, rows: list[tuple[bytes, bytes]]) -> bool:
 
 def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any:
     """Returns a file's process-wide LMDB environment. Raises FileNotFoundError if it is missing."""
-    with _OPENING:
+    with _OPEN_LOCK:
         environment = _ENVIRONMENTS.get(_identity(path)) if path.exists() else None
         if environment is not None:
             return environment
         if not create:
             path.stat()
-        new_environment = _opened(path, options)
+        new_environment = _open_or_raise(path, options)
         if not (create or options.get("readonly") or new_environment.stat()["entries"]):
             # LMDB has created a file that was removed a moment ago: others always have entries.
             new_environment.close()
             remove(path)
-            raise _not_there(path)
+            raise _not_found_error(path)
         _ENVIRONMENTS[_identity(path)] = new_environment
         return new_environment
 
 
-def _opened(path: Path, options: dict[str, Any]) -> Any:
+def _open_or_raise(path: Path, options: dict[str, Any]) -> Any:
     try:
-        return _open(path, max_spare_txns=_SPARE, **options)
+        return _open(path, max_spare_txns=_SPARE_TXNS, **options)
     except lmdb.Error as error:
         if error.code == errno.ENOENT:
-            raise _not_there(path) from error
+            raise _not_found_error(path) from error
         raise
 
 
@@ -114,13 +114,13 @@ def _open(path: Path, **options: Any) -> Any:
         try:
             return lmdb.open(str(path), subdir=False, mode=0o644, **options)
         except lmdb.Error as error:
-            if _OPEN_ALREADY not in str(error):
+            if _ALREADY_OPEN not in str(error):
                 raise
         time.sleep(_CLOSING_SECONDS)
     return lmdb.open(str(path), subdir=False, mode=0o644, **options)
 
 
-def _not_there(path: Path) -> FileNotFoundError:
+def _not_found_error(path: Path) -> FileNotFoundError:
     return FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
 
 
@@ -161,18 +161,18 @@ def checksum_of(path: Path) -> int:
 
 
 @contextlib.contextmanager
-def answers(what: str) -> Iterator[None]:
+def translate_errors(what: str) -> Iterator[None]:
     """Translates LMDB and disk errors into DamagedData or Unavailable."""
     try:
         yield
     except (lmdb.Error, OSError) as error:
-        raise translated(what, error) from error
+        raise translate_error(what, error) from error
 
 
-def translated(subject: str, error: Exception) -> FeatureError:
+def translate_error(subject: str, error: Exception) -> FeatureError:
     """DamagedData if stored data is missing or unreadable, else Unavailable."""
-    if isinstance(error, _DAMAGED):
-        return damaged(subject)
+    if isinstance(error, _CORRUPTION_ERRORS):
+        return damage_error(subject)
     if isinstance(error, lmdb.MapFullError):
         return Unavailable(f"{subject} is full: {error}", "Materialize the view more often.")
     return Unavailable(

@@ -26,21 +26,21 @@ import lmdb
 
 from tondo.features.errors import DamagedData
 from tondo.features.online import catalog
-from tondo.features.online.catalog import Entries, Entry, TailFile
+from tondo.features.online.catalog import Entries, TailFile, VersionEntry
 from tondo.features.online.lmdb import files
 from tondo.features.online.lmdb.cells import (
     HeadFile,
-    Moment,
+    ReadSnapshot,
     VersionFiles,
     find,
     stored_key,
     write_to_head,
 )
-from tondo.features.online.sealing import damaged, sealed_cell
+from tondo.features.online.sealing import damage_error, seal_cell
 from tondo.features.online.store import (
     Cell,
+    EntityCells,
     EntityKey,
-    Found,
     Head,
     OnlineStore,
     Version,
@@ -52,11 +52,11 @@ HEAD_BYTES = 16 << 30
 """The maximum size of one partition's head. The file only takes the space that it needs."""
 
 _CATALOG_BYTES = 1 << 30
-_READERS = 1024
+_MAX_READERS = 1024
 
 
 @dataclass(slots=True)
-class _Serving:
+class _OpenView:
     """The open files of a view's current version, and of the previous one once it is needed."""
 
     current: VersionFiles
@@ -75,13 +75,13 @@ class _Serving:
 
 
 @dataclass(slots=True)
-class _State:
+class _CatalogState:
     """The content of ``versions.lmdb`` in its transaction ``number``."""
 
     number: int = -1
     raw: dict[bytes, bytes] = field(default_factory=dict)
     entries: dict[bytes, Entries] = field(default_factory=dict)
-    serving: dict[str, _Serving] = field(default_factory=dict)
+    serving: dict[str, _OpenView] = field(default_factory=dict)
 
     def of(self, view: str) -> Entries:
         """A view's versions. Raises DamagedData if they cannot be read."""
@@ -104,19 +104,19 @@ class LmdbStore(OnlineStore):
         self._head_bytes = head_bytes
         self._environments: dict[str, Any] = {}
         self._lock = threading.RLock()
-        self._state = _State()
-        with files.answers(f"the online store {root}"):
+        self._state = _CatalogState()
+        with files.translate_errors(f"the online store {root}"):
             root.mkdir(parents=True, exist_ok=True)
             self._catalog = files.open_environment(
                 root / "versions.lmdb",
                 create=True,
                 map_size=_CATALOG_BYTES,
-                max_readers=_READERS,
+                max_readers=_MAX_READERS,
             )
             self._catalog.reader_check()
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
-        with files.answers(f"the tail of {version.view}"), self._new_file(version) as path:
+        with files.translate_errors(f"the tail of {version.view}"), self._new_file(version) as path:
             count = files.build_tail(path, cells)
             tail = _tail_file(path)
             self._change(version.view, lambda entries: catalog.with_tail(entries, version, tail))
@@ -126,8 +126,8 @@ class LmdbStore(OnlineStore):
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
         catalog.check_partition(version, partition)
-        rows = [(stored_key(key), sealed_cell(key, cell)) for key, cell in cells]
-        with files.answers(f"the head of {version.view}"):
+        rows = [(stored_key(key), seal_cell(key, cell)) for key, cell in cells]
+        with files.translate_errors(f"the head of {version.view}"):
             write_to_head(self._head(version, partition), rows, head)
 
     def publish(self, version: Version) -> None:
@@ -135,17 +135,19 @@ class LmdbStore(OnlineStore):
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
-        with files.answers(f"version {version.number} of {version.view}"):
+        with files.translate_errors(f"version {version.number} of {version.view}"):
             tail = catalog.entry_of(self._now().of(version.view), version).tail
             if tail is not None:
                 self._check_tail(tail)
-            self._change(version.view, lambda entries: catalog.promoted(entries, version))
+            self._change(
+                version.view, lambda entries: catalog.with_current_version(entries, version)
+            )
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        with files.answers(f"the versions of {view}"):
-            return catalog.published(self._now().of(view))
+        with files.translate_errors(f"the versions of {view}"):
+            return catalog.published_versions(self._now().of(view))
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         while True:
             state = self._state
             try:
@@ -155,9 +157,9 @@ class LmdbStore(OnlineStore):
             except FileNotFoundError as error:
                 # The version may have been dropped before its files were opened: then try again.
                 if self._catalog.begin().id() == state.number:
-                    raise files.translated("a version's file", error) from error
+                    raise files.translate_error("a version's file", error) from error
             except (lmdb.Error, OSError) as error:
-                raise files.translated("the online store", error) from error
+                raise files.translate_error("the online store", error) from error
 
     def open_all(self) -> None:
         """Opens the files of all published versions, so that reads work after they are deleted.
@@ -165,9 +167,9 @@ class LmdbStore(OnlineStore):
         Raises DamagedData for a tail that is corrupt.
         """
         for view in self.views():
-            with files.answers(f"the versions of {view}"):
+            with files.translate_errors(f"the versions of {view}"):
                 state = self._now()
-                for version in catalog.published(state.of(view)):
+                for version in catalog.published_versions(state.of(view)):
                     tail = catalog.entry_of(state.of(view), version).tail
                     open_view = state.serving.get(view) or self._serve(state, view)
                     assert tail is not None, "a version is published with its tail"
@@ -177,19 +179,19 @@ class LmdbStore(OnlineStore):
 
     def _check_tail(self, tail: TailFile) -> None:
         if files.checksum_of(self._root / tail.name) != tail.checksum:
-            raise damaged(f"the tail {tail.name}")
+            raise damage_error(f"the tail {tail.name}")
 
     def remains(self) -> tuple[str, ...]:
         """Returns nothing, because the files are replaced."""
         return ()
 
     def drop(self, version: Version) -> None:
-        with files.answers(f"version {version.number} of {version.view}"):
-            self._change(version.view, lambda entries: catalog.dropped(entries, version))
+        with files.translate_errors(f"version {version.number} of {version.view}"):
+            self._change(version.view, lambda entries: catalog.without_version(entries, version))
             self._now()
 
     def views(self) -> tuple[str, ...]:
-        with files.answers("the versions of all views"):
+        with files.translate_errors("the versions of all views"):
             state = self._now()
             return tuple(sorted({e.version.view for view in state.entries.values() for e in view}))
 
@@ -201,18 +203,18 @@ class LmdbStore(OnlineStore):
         """
         stored_keys, removed = frozenset(map(stored_key, keys)), list[int]()
 
-        def erase_from_entry(entry: Entry) -> Entry:
+        def erase_from_entry(entry: VersionEntry) -> VersionEntry:
             heads = tuple(
-                name and self._renewed(self._opened_head(name), name, stored_keys, removed)
+                name and self._renewed(self._open_head(name), name, stored_keys, removed)
                 for name in entry.heads
             )
             tail = entry.tail
             if tail is not None:
-                name = self._renewed(self._opened_tail(tail), tail.name, stored_keys, removed)
+                name = self._renewed(self._open_tail(tail), tail.name, stored_keys, removed)
                 tail = tail if name == tail.name else _tail_file(self._root / name)
             return replace(entry, tail=tail, heads=heads)
 
-        with files.answers(f"the versions of {view}"):
+        with files.translate_errors(f"the versions of {view}"):
             self._change(view, lambda entries: tuple(map(erase_from_entry, entries)))
             self._now()
         return sum(removed)
@@ -230,52 +232,56 @@ class LmdbStore(OnlineStore):
         files.copy_without(environment, self._root / copy, stored_keys)
         return copy
 
-    def _read(self, state: _State, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def _read(
+        self, state: _CatalogState, entities: Sequence[EntityKey], at: int
+    ) -> list[EntityCells]:
         serving = state.serving
-        snapshots: dict[str, Moment] = {}  # one snapshot per view for the whole batch
+        snapshots: dict[str, ReadSnapshot] = {}  # one snapshot per view for the whole batch
         results = []
         for view, key in entities:
             snapshot = snapshots.get(view)
             if snapshot is None:
                 open_view = serving.get(view) or self._serve(state, view)
                 if open_view is None:
-                    results.append(Found())
+                    results.append(EntityCells())
                     continue
                 snapshot = snapshots[view] = open_view.at(at).moment()
             results.append(find(snapshot, key))
         return results
 
-    def _serve(self, state: _State, view: str) -> _Serving | None:
+    def _serve(self, state: _CatalogState, view: str) -> _OpenView | None:
         entries = state.of(view)
-        versions = catalog.published(entries)
+        versions = catalog.published_versions(entries)
         if not versions:
             return None
         current, *before = [
             functools.partial(self._open, catalog.entry_of(entries, version))
             for version in versions[:2]
         ]
-        serving = _Serving(current(), versions, before[0] if before else current)
+        serving = _OpenView(current(), versions, before[0] if before else current)
         state.serving[view] = serving
         return serving
 
-    def _open(self, entry: Entry) -> VersionFiles:
+    def _open(self, entry: VersionEntry) -> VersionFiles:
         assert entry.tail is not None, "a version is published with its tail"
-        heads = [self._opened_head(name).begin if name else None for name in entry.heads]
+        heads = [self._open_head(name).begin if name else None for name in entry.heads]
         return VersionFiles(
             entry.version,
-            self._opened_tail(entry.tail).begin,
+            self._open_tail(entry.tail).begin,
             tuple(HeadFile(begin) if begin else None for begin in heads),
             Head(0, None, entry.version.cut),
         )
 
-    def _opened_tail(self, tail: TailFile) -> Any:
+    def _open_tail(self, tail: TailFile) -> Any:
         path = self._root / tail.name
         if path.stat().st_size != tail.size:
-            raise damaged(f"the tail {tail.name}")
+            raise damage_error(f"the tail {tail.name}")
         return self._opened(tail.name, readonly=True, lock=False, map_size=tail.size)
 
-    def _opened_head(self, name: str, create: bool = False) -> Any:
-        return self._opened(name, create=create, map_size=self._head_bytes, max_readers=_READERS)
+    def _open_head(self, name: str, create: bool = False) -> Any:
+        return self._opened(
+            name, create=create, map_size=self._head_bytes, max_readers=_MAX_READERS
+        )
 
     def _opened(self, name: str, *, create: bool = False, **options: Any) -> Any:
         with self._lock:
@@ -284,24 +290,24 @@ class LmdbStore(OnlineStore):
                 self._environments[name] = files.open_environment(path, create=create, **options)
             return self._environments[name]
 
-    def _now(self) -> _State:
+    def _now(self) -> _CatalogState:
         state = self._state
         return state if self._catalog.begin().id() == state.number else self._refresh()
 
-    def _refresh(self) -> _State:
+    def _refresh(self) -> _CatalogState:
         """Reloads the versions and closes files that are no longer referenced."""
         with self._lock, self._catalog.begin() as txn:
             old = self._state
             if txn.id() == old.number:
                 return old
             raw = dict(txn.cursor())
-            entries = {key: new for key in raw if (new := _decoded(old, key, raw[key]))}
+            entries = {key: new for key in raw if (new := _decode_entries(old, key, raw[key]))}
             serving = {
                 view: open_view
                 for view, open_view in list(old.serving.items())
                 if old.raw.get(key := stored_key(view.encode())) == raw.get(key)
             }
-            self._state = _State(txn.id(), raw, entries, serving)
+            self._state = _CatalogState(txn.id(), raw, entries, serving)
             used = catalog.files(entry for view in entries.values() for entry in view)
             for name in self._environments.keys() - used:
                 del self._environments[name]
@@ -315,7 +321,7 @@ class LmdbStore(OnlineStore):
             if name is None:
                 return self._new_head(version, partition)
             try:
-                return self._opened_head(name)
+                return self._open_head(name)
             except FileNotFoundError:
                 if self._now() is state:
                     raise
@@ -325,7 +331,7 @@ class LmdbStore(OnlineStore):
             if catalog.entry_of(entries, version).heads[partition]:
                 return entries
             name = _file_name(version, f"{partition}", "head")
-            write_to_head(self._opened_head(name, create=True), [], Head(0, None, version.cut))
+            write_to_head(self._open_head(name, create=True), [], Head(0, None, version.cut))
             sync_folder(self._root)
             return catalog.with_head(entries, version, partition, name)
 
@@ -377,7 +383,7 @@ class LmdbStore(OnlineStore):
                 files.remove(self._root / name)
 
 
-def _decoded(old: _State, key: bytes, raw: bytes) -> Entries | None:
+def _decode_entries(old: _CatalogState, key: bytes, raw: bytes) -> Entries | None:
     """A view's versions; None if they are damaged, so that other views can still be read."""
     if old.raw.get(key) == raw:
         return old.entries.get(key)

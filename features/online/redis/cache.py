@@ -10,13 +10,13 @@ from typing import Any
 import redis
 from redis.cluster import RedisCluster
 
-from tondo.features.online.redis.connection import answers
-from tondo.features.online.redis.erasure import keys_below
-from tondo.features.online.tiers.cached import CacheTier, Item
+from tondo.features.online.redis.connection import translate_errors
+from tondo.features.online.redis.erasure import keys_with_prefix
+from tondo.features.online.tiers.cached import CacheItem, CacheTier
 from tondo.features.system.redis_server import is_in_cluster
 
 _MILLISECOND = 1_000
-_AT_ONCE = 1_000
+_BATCH_SIZE = 1_000
 
 
 class RedisTier(CacheTier):
@@ -42,15 +42,15 @@ class RedisTier(CacheTier):
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         values: list[bytes | None] = [None] * len(names)
         with self._answers():
-            for server, indexes in self._shares(names):
+            for server, indexes in self._group_by_server(names):
                 keys = [self._prefix + names[index] for index in indexes]
                 for index, value in zip(indexes, self._read(server, keys), strict=True):
                     values[index] = value
         return values
 
-    def put(self, items: Sequence[Item]) -> None:
+    def put(self, items: Sequence[CacheItem]) -> None:
         with self._answers():
-            for server, indexes in self._shares([name for name, _, _ in items]):
+            for server, indexes in self._group_by_server([name for name, _, _ in items]):
                 with server.pipeline(transaction=False) as pipe:
                     for name, raw, ttl_us in (items[index] for index in indexes):
                         pipe.set(self._prefix + name, raw, px=max(ttl_us // _MILLISECOND, 1))
@@ -60,11 +60,13 @@ class RedisTier(CacheTier):
         """Removes all items and returns how many there were."""
         with self._answers():
             names = [
-                name for server in self._servers() for name in keys_below(server, self._prefix)
+                name
+                for server in self._servers()
+                for name in keys_with_prefix(server, self._prefix)
             ]
-            for start in range(0, len(names), _AT_ONCE):
-                batch = names[start : start + _AT_ONCE]
-                for server, indexes in self._shares(batch):
+            for start in range(0, len(names), _BATCH_SIZE):
+                batch = names[start : start + _BATCH_SIZE]
+                for server, indexes in self._group_by_server(batch):
                     with server.pipeline(transaction=False) as pipe:
                         for index in indexes:
                             pipe.unlink(self._prefix + batch[index])
@@ -85,7 +87,7 @@ class RedisTier(CacheTier):
                 pipe.get(key)
             return list(pipe.execute())
 
-    def _shares(self, names: Sequence[bytes]) -> list[tuple[Any, Sequence[int]]]:
+    def _group_by_server(self, names: Sequence[bytes]) -> list[tuple[Any, Sequence[int]]]:
         """Returns each server with the indexes of the names that it owns."""
         self._find_servers()
         if self._cluster is None:
@@ -116,7 +118,7 @@ class RedisTier(CacheTier):
     @contextmanager
     def _answers(self) -> Iterator[None]:
         try:
-            with answers("the shared cache"):
+            with translate_errors("the shared cache"):
                 yield
         except Exception:
             self._has_failed = True

@@ -60,7 +60,7 @@ def _settings(options: RedisOptions) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def answers(what: str) -> Iterator[None]:
+def translate_errors(what: str) -> Iterator[None]:
     """Translates Redis errors into Unavailable."""
     try:
         yield

@@ -12,9 +12,9 @@ from collections.abc import Collection
 
 import redis
 
-from tondo.features.online.catalog import Entries, Entry, TailFile, encode, files
+from tondo.features.online.catalog import Entries, TailFile, VersionEntry, encode, files
 from tondo.features.online.redis.scripts import CELL, DISCARD, ERASE
-from tondo.features.online.redis.versions import HEAD, TAIL, Known, Versions
+from tondo.features.online.redis.versions import HEAD, TAIL, StoredVersions, Versions
 from tondo.features.system.redis_server import rewrite_files
 
 
@@ -39,9 +39,11 @@ class Erasure:
                 pipe.hmget(self._versions.piece_key(name), fields)
             counts = [sum(cell is not None for cell in row) for row in pipe.execute()]
         cells = dict(zip(names, counts, strict=True))
-        return tuple(_without(entry, cells) for entry in entries), sum(counts)
+        return tuple(_reduce_tail_size(entry, cells) for entry in entries), sum(counts)
 
-    def apply(self, view: str, known: Known, after: Entries, keys: Collection[bytes]) -> bool:
+    def apply(
+        self, view: str, known: StoredVersions, after: Entries, keys: Collection[bytes]
+    ) -> bool:
         """Removes the cells, unless the view's versions have changed; returns whether it did."""
         tails = [entry.tail for entry in after if entry.tail is not None]
         heads = [name for entry in after for name in entry.heads if name is not None]
@@ -64,20 +66,20 @@ class Erasure:
         """Removes unfinished pieces, and has Redis rewrite its files without the removed data."""
         for kind in (TAIL, HEAD):
             prefix = self._versions.piece_key(f"{kind}:")
-            for name in keys_below(self._client, prefix):
+            for name in keys_with_prefix(self._client, prefix):
                 self._discard_script(keys=[prefix + name, self._mark])
         if self._client.exists(self._mark):
             rewrite_files(self._client)
             self._client.delete(self._mark)
 
 
-def keys_below(client: redis.Redis, prefix: bytes) -> list[bytes]:
+def keys_with_prefix(client: redis.Redis, prefix: bytes) -> list[bytes]:
     """The names of all keys with a prefix, without the prefix."""
     pattern = re.sub(rb"([*?\[\]\\])", rb"\\\1", prefix) + b"*"
     return [bytes(key)[len(prefix) :] for key in client.scan_iter(pattern, count=1_000)]
 
 
-def _without(entry: Entry, cells: dict[str, int]) -> Entry:
+def _reduce_tail_size(entry: VersionEntry, cells: dict[str, int]) -> VersionEntry:
     tail = entry.tail
     if tail is None:
         return entry

@@ -20,29 +20,29 @@ from tondo.features.online.catalog import Entries, encode, entry_of, files, with
 from tondo.features.online.redis.scripts import COVER, LOST, MARK, MERGE, STALE, WRITE_HEAD
 from tondo.features.online.redis.versions import (
     HEAD,
-    TRIES,
-    Known,
+    MAX_ATTEMPTS,
+    BatchLimits,
     Piece,
-    Portion,
+    StoredVersions,
     Versions,
+    contention_error,
     layers,
     pieces,
-    unstable,
 )
-from tondo.features.online.sealing import damaged, pack_head, sealed_cell
+from tondo.features.online.sealing import damage_error, pack_head, seal_cell
 from tondo.features.online.store import Cell, Head, Version
 
-_FIRST_COPIED, _MOST_COPIED = 16, 512  # cells
+_INITIAL_COPY_BATCH, _MAX_COPY_BATCH = 16, 512  # cells
 
 
-class Heads:
+class RedisHeadWriter:
     """Writes the heads of all views. Its methods raise the errors of redis-py."""
 
-    def __init__(self, client: redis.Redis, versions: Versions, portion: Portion) -> None:
+    def __init__(self, client: redis.Redis, versions: Versions, portion: BatchLimits) -> None:
         self._client = client
         self._versions = versions
         self._portion = portion
-        self._reached: dict[str, int] = {}
+        self._written_offsets: dict[str, int] = {}
         self._write_script = client.register_script(WRITE_HEAD)
         self._cover_script = client.register_script(COVER)
         self._merge_script = client.register_script(MERGE)
@@ -57,33 +57,33 @@ class Heads:
         else:
             self._write_large(version, partition, itertools.chain((first, second), batches), head)
 
-    def merge_overlays(self, view: str) -> Known:
+    def merge_overlays(self, view: str) -> StoredVersions:
         """Merges all overlays, even those of dead writers, and returns the view's versions."""
-        for _ in range(TRIES):
+        for _ in range(MAX_ATTEMPTS):
             current = self._versions.now(view)
             if pieces(current.entries) == files(current.entries):
                 return current
             for entry in current.entries:
                 for partition in range(len(entry.heads)):
-                    self._merged(entry.version, partition)
-        raise unstable(view)
+                    self._merge_overlay(entry.version, partition)
+        raise contention_error(view)
 
     def _write_small(
         self, version: Version, partition: int, cells: Mapping[bytes, bytes], head: Head
     ) -> None:
         view, fields = version.view, [part for pair in cells.items() for part in pair]
-        for _ in range(TRIES):
-            current, name = self._merged(version, partition)
+        for _ in range(MAX_ATTEMPTS):
+            current, name = self._merge_overlay(version, partition)
             if name is None:
                 self._create(version, partition)
                 continue
             status = self._write_script(
                 keys=[self._versions.key(view), self._versions.piece_key(name)],
-                args=[*self._expected(current, name, head), *fields],
+                args=[*self._script_args(current, name, head), *fields],
             )
             if self._is_done(view, name, head, status):
                 return
-        raise unstable(view)
+        raise contention_error(view)
 
     def _write_large(
         self,
@@ -99,54 +99,54 @@ class Heads:
         finally:
             with contextlib.suppress(redis.RedisError):  # it expires, or the next write merges it
                 if new in pieces(self._versions.now(version.view).entries):
-                    self._merged(version, partition)
+                    self._merge_overlay(version, partition)
                 else:
                     self._client.unlink(self._versions.piece_key(new))
 
     def _cover(self, version: Version, partition: int, new: str, number: int, head: Head) -> None:
         """Lays a complete piece over a head, unless the head's offset is higher."""
         view = version.view
-        for _ in range(TRIES):
-            current, name = self._merged(version, partition)
+        for _ in range(MAX_ATTEMPTS):
+            current, name = self._merge_overlay(version, partition)
             layer_names = new if name is None else f"{new} {name}"
             after = encode(with_head(current.entries, version, partition, layer_names))
             base = self._versions.piece_key(name or new)
             status = self._cover_script(
                 keys=[self._versions.key(view), base, self._versions.piece_key(new)],
-                args=[*self._expected(current, name or new, head), after, number],
+                args=[*self._script_args(current, name or new, head), after, number],
             )
             if self._is_done(view, name or new, head, status):
                 return
-        raise unstable(view)
+        raise contention_error(view)
 
-    def _expected(self, current: Known, name: str, head: Head) -> list[bytes | int]:
+    def _script_args(self, current: StoredVersions, name: str, head: Head) -> list[bytes | int]:
         """Builds the script arguments: versions, offset, minimum stored offset and position."""
-        position = sealed_cell(MARK, pack_head(head))
-        return [current.raw or b"", head.offset, self._reached.get(name, 0), position]
+        position = seal_cell(MARK, pack_head(head))
+        return [current.raw or b"", head.offset, self._written_offsets.get(name, 0), position]
 
     def _is_done(self, view: str, name: str, head: Head, status: int) -> bool:
         """Checks a script's result. Returns False if the versions changed, to request a retry."""
         if status == LOST:
-            raise damaged(f"a head of {view}")
+            raise damage_error(f"a head of {view}")
         if status == 1:
-            self._reached[name] = head.offset
+            self._written_offsets[name] = head.offset
         return bool(status != STALE)
 
-    def _merged(self, version: Version, partition: int) -> tuple[Known, str | None]:
+    def _merge_overlay(self, version: Version, partition: int) -> tuple[StoredVersions, str | None]:
         """Merges any overlay into a head, and returns the view's versions and the head's name."""
-        for _ in range(TRIES):
+        for _ in range(MAX_ATTEMPTS):
             current = self._versions.now(version.view)
             name = entry_of(current.entries, version).heads[partition]
             if name is None or len(layers(name)) == 1:
                 return current, name
             if self._copied(version.view, current, *layers(name)):
-                self._uncover(version, partition, name)
-        raise unstable(version.view)
+                self._remove_overlay(version, partition, name)
+        raise contention_error(version.view)
 
-    def _copied(self, view: str, current: Known, overlay: str, base: str) -> bool:
+    def _copied(self, view: str, current: StoredVersions, overlay: str, base: str) -> bool:
         """Copies an overlay into its head; returns False if the versions have changed."""
         keys = [self._versions.key(view), *map(self._versions.piece_key, (overlay, base))]
-        cursor, cells = b"0", _FIRST_COPIED
+        cursor, cells = b"0", _INITIAL_COPY_BATCH
         while True:
             reply = self._merge_script(keys=keys, args=[current.raw or b"", cursor, cells])
             if reply == STALE:
@@ -155,9 +155,9 @@ class Heads:
             if cursor == b"0":
                 return True
             capacity = cells * self._portion.size // max(size, 1)
-            cells = max(1, min(capacity, 2 * cells, _MOST_COPIED))
+            cells = max(1, min(capacity, 2 * cells, _MAX_COPY_BATCH))
 
-    def _uncover(self, version: Version, partition: int, name: str) -> None:
+    def _remove_overlay(self, version: Version, partition: int, name: str) -> None:
         def without_overlay(entries: Entries) -> Entries:
             is_same = entry_of(entries, version).heads[partition] == name
             below = layers(name)[-1]
@@ -168,7 +168,7 @@ class Heads:
     def _create(self, version: Version, partition: int) -> None:
         """Creates a head without cells, unless there is one."""
         name = _new_name()
-        initial = sealed_cell(MARK, pack_head(Head(0, None, version.cut)))
+        initial = seal_cell(MARK, pack_head(Head(0, None, version.cut)))
 
         def with_new_head(entries: Entries) -> Entries:
             exists = entry_of(entries, version).heads[partition] is not None

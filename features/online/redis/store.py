@@ -22,17 +22,17 @@ import redis
 
 from tondo.features.errors import DamagedData
 from tondo.features.online import catalog
-from tondo.features.online.catalog import Entry, TailFile
+from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.redis import versions
-from tondo.features.online.redis.connection import answers
-from tondo.features.online.redis.erasure import Erasure, keys_below
-from tondo.features.online.redis.heads import Heads
+from tondo.features.online.redis.connection import translate_errors
+from tondo.features.online.redis.erasure import Erasure, keys_with_prefix
+from tondo.features.online.redis.heads import RedisHeadWriter
 from tondo.features.online.redis.scripts import CELL, MARK
-from tondo.features.online.redis.versions import Known, Piece, Portion, Versions
-from tondo.features.online.sealing import damaged, opened_cell, unpack_head
-from tondo.features.online.store import Cell, EntityKey, Found, Head, OnlineStore, Version
+from tondo.features.online.redis.versions import BatchLimits, Piece, StoredVersions, Versions
+from tondo.features.online.sealing import damage_error, unpack_head, unseal_cell
+from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
 
-_UNPUBLISHED = Found()
+_UNPUBLISHED = EntityCells()
 
 
 class RedisStore(OnlineStore):
@@ -43,17 +43,21 @@ class RedisStore(OnlineStore):
     """
 
     def __init__(
-        self, client: redis.Redis, *, prefix: str = "tondo", portion: Portion = versions.PORTION
+        self,
+        client: redis.Redis,
+        *,
+        prefix: str = "tondo",
+        portion: BatchLimits = versions.BATCH_LIMITS,
     ) -> None:
         self._client = client
         self._portion = portion
         self._versions = Versions(client, prefix.encode())
-        self._heads = Heads(client, self._versions, portion)
+        self._heads = RedisHeadWriter(client, self._versions, portion)
         self._erasure = Erasure(client, self._versions)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         name = f"{versions.TAIL}:{secrets.token_hex(8)}"
-        with answers(f"the tail of {version.view}"):
+        with translate_errors(f"the tail of {version.view}"):
             try:
                 count = self._versions.fill(name, self._portion.of(cells))
                 tail = TailFile(name, count, 0)
@@ -75,7 +79,7 @@ class RedisStore(OnlineStore):
         Raises DamagedData if Redis has lost what this process wrote there before.
         """
         catalog.check_partition(version, partition)
-        with answers(f"the head of {version.view}"):
+        with translate_errors(f"the head of {version.view}"):
             self._heads.write(version, partition, cells, head)
 
     def publish(self, version: Version) -> None:
@@ -83,32 +87,36 @@ class RedisStore(OnlineStore):
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
-        with answers(f"version {version.number} of {version.view}"):
+        with translate_errors(f"version {version.number} of {version.view}"):
             tail = catalog.entry_of(self._versions.now(version.view).entries, version).tail
             if tail is not None:
                 key = self._versions.piece_key(tail.name)
                 if self._client.hlen(key) != tail.size + 1:
-                    raise damaged(f"the tail of {version.view}")
-            self._versions.change(version.view, lambda entries: catalog.promoted(entries, version))
+                    raise damage_error(f"the tail of {version.view}")
+            self._versions.change(
+                version.view, lambda entries: catalog.with_current_version(entries, version)
+            )
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        with answers(f"the versions of {view}"):
-            return catalog.published(self._versions.now(view).entries)
+        with translate_errors(f"the versions of {view}"):
+            return catalog.published_versions(self._versions.now(view).entries)
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[Found]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         if not entities:
             return []
-        with answers("the online store"):
-            for _ in range(versions.TRIES):
-                queries = questions(entities, self._versions.seen, at)
+        with translate_errors("the online store"):
+            for _ in range(versions.MAX_ATTEMPTS):
+                queries = build_queries(entities, self._versions.seen, at)
                 replies = self._ask(list(queries.values()))
                 if self._is_current(queries, replies):
                     return self._found(queries, entities, replies)
-        raise versions.unstable(entities[0][0])
+        raise versions.contention_error(entities[0][0])
 
     def views(self) -> tuple[str, ...]:
-        with answers("the views of the online store"):
-            names = sorted(key.decode() for key in keys_below(self._client, self._versions.key("")))
+        with translate_errors("the views of the online store"):
+            names = sorted(
+                key.decode() for key in keys_with_prefix(self._client, self._versions.key(""))
+            )
             return tuple(view for view in names if self._versions.now(view).entries)
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
@@ -117,25 +125,27 @@ class RedisStore(OnlineStore):
         Pieces of any view that are still being written are removed too, and their writers fail.
         """
         erased, cells = set(keys), 0
-        with answers(f"the versions of {view}"):
-            for _ in range(versions.TRIES):
+        with translate_errors(f"the versions of {view}"):
+            for _ in range(versions.MAX_ATTEMPTS):
                 current = self._heads.merge_overlays(view)
                 after, count = self._erasure.plan(current.entries, erased)
                 cells = max(cells, count)  # a response may have been lost
                 if not count or self._erasure.apply(view, current, after, erased):
                     self._erasure.finish()
                     return cells
-        raise versions.unstable(view)
+        raise versions.contention_error(view)
 
     def remains(self) -> tuple[str, ...]:
         """Describes the copies that an erasure cannot reach: replicas and backups."""
         return ("replicas and backups of Redis: until they are replaced by new ones",)
 
     def drop(self, version: Version) -> None:
-        with answers(f"version {version.number} of {version.view}"):
-            self._versions.change(version.view, lambda entries: catalog.dropped(entries, version))
+        with translate_errors(f"version {version.number} of {version.view}"):
+            self._versions.change(
+                version.view, lambda entries: catalog.without_version(entries, version)
+            )
 
-    def _ask(self, queries: list[Question]) -> list[Any]:
+    def _ask(self, queries: list[ViewQuery]) -> list[Any]:
         with self._client.pipeline(transaction=True) as pipe:
             pipe.mget([self._versions.key(query.view) for query in queries])
             for query in queries:
@@ -144,7 +154,7 @@ class RedisStore(OnlineStore):
                     pipe.hmget(self._versions.piece_key(name), fields)
             return pipe.execute()
 
-    def _is_current(self, queries: dict[str, Question], replies: list[Any]) -> bool:
+    def _is_current(self, queries: dict[str, ViewQuery], replies: list[Any]) -> bool:
         """Whether the views' versions are the expected ones; records the new ones if not."""
         is_current = True
         for view, raw in zip(queries, replies[0], strict=True):
@@ -154,8 +164,8 @@ class RedisStore(OnlineStore):
         return is_current
 
     def _found(
-        self, queries: dict[str, Question], entities: Sequence[EntityKey], replies: list[Any]
-    ) -> list[Found]:
+        self, queries: dict[str, ViewQuery], entities: Sequence[EntityKey], replies: list[Any]
+    ) -> list[EntityCells]:
         rest = iter(replies[1:])
         by_view = {view: query.parse(rest) for view, query in queries.items()}
         return [by_view[view][key] for view, key in entities]
@@ -168,21 +178,21 @@ class RedisStore(OnlineStore):
 
 
 @dataclass(slots=True)
-class Question:
+class ViewQuery:
     """A query for one view: the version to read and the distinct keys."""
 
     view: str
-    known: Known
-    entry: Entry | None
+    known: StoredVersions
+    entry: VersionEntry | None
     keys: dict[bytes, None] = field(default_factory=dict)
 
     @property
     def pieces(self) -> list[str]:
         """The hashes to read: the tail, then the pieces of the heads that exist."""
-        names = [] if self.entry is None else catalog.names_of(self.entry)
+        names = [] if self.entry is None else catalog.piece_names(self.entry)
         return [piece for name in names for piece in versions.layers(name)]
 
-    def parse(self, replies: Iterator[list[bytes | None]]) -> dict[bytes, Found]:
+    def parse(self, replies: Iterator[list[bytes | None]]) -> dict[bytes, EntityCells]:
         """Returns the cells by key, consuming one reply per piece. Raises DamagedData."""
         if self.entry is None:
             return dict.fromkeys(self.keys, _UNPUBLISHED)
@@ -196,7 +206,7 @@ class Question:
                 positions.append(Head(0, None, version.cut))
                 continue
             mark, *cells = self._cells(next(replies))
-            positions.append(unpack_head(opened_cell(MARK, mark or b"", f"a head of {self.view}")))
+            positions.append(unpack_head(unseal_cell(MARK, mark or b"", f"a head of {self.view}")))
             for _ in versions.layers(name)[1:]:
                 base = self._cells(next(replies))[1:]
                 cells = [b if cell is None else cell for cell, b in zip(cells, base, strict=True)]
@@ -204,7 +214,7 @@ class Question:
         by_key = zip(*heads, strict=True) if heads else ((),) * len(tail)
         head_positions = tuple(positions)
         return {
-            key: Found(version, cell, tuple(head_cells), head_positions)
+            key: EntityCells(version, cell, tuple(head_cells), head_positions)
             for key, cell, head_cells in zip(self.keys, tail, by_key, strict=True)
         }
 
@@ -212,25 +222,25 @@ class Question:
         """Returns a piece's marker and verified cells. A missing marker means data loss."""
         mark, *raw = reply
         if not mark:
-            raise damaged(f"a version of {self.view}")
+            raise damage_error(f"a version of {self.view}")
         description = f"a cell of {self.view}"
         cells = [
-            None if cell is None else opened_cell(key, cell, description)
+            None if cell is None else unseal_cell(key, cell, description)
             for key, cell in zip(self.keys, raw, strict=True)
         ]
         return [mark, *cells]
 
 
-def questions(
-    entities: Sequence[EntityKey], cache: Mapping[str, Known], at: int
-) -> dict[str, Question]:
+def build_queries(
+    entities: Sequence[EntityKey], cache: Mapping[str, StoredVersions], at: int
+) -> dict[str, ViewQuery]:
     """A query for each view, in order of appearance, based on the versions known so far."""
-    queries: dict[str, Question] = {}
+    queries: dict[str, ViewQuery] = {}
     for view, key in entities:
         if view not in queries:
-            current = cache.get(view) or Known()
-            version = catalog.version_at(catalog.published(current.entries), at)
+            current = cache.get(view) or StoredVersions()
+            version = catalog.version_at(catalog.published_versions(current.entries), at)
             entry = None if version is None else catalog.entry_of(current.entries, version)
-            queries[view] = Question(view, current, entry)
+            queries[view] = ViewQuery(view, current, entry)
         queries[view].keys[key] = None
     return queries

@@ -14,22 +14,22 @@ from typing import Any
 import redis
 
 from tondo.features.errors import Unavailable
-from tondo.features.online.catalog import Entries, Entry, decode, encode, files
+from tondo.features.online.catalog import Entries, VersionEntry, decode, encode, files
 from tondo.features.online.redis.scripts import CELL, CHANGE, COUNT, LOST, MARK, STALE
-from tondo.features.online.sealing import damaged, sealed_cell
-from tondo.features.online.store import Cell, in_portions
+from tondo.features.online.sealing import damage_error, seal_cell
+from tondo.features.online.store import Cell, batch_cells
 
-TRIES = 50
+MAX_ATTEMPTS = 50
 """The maximum number of attempts when other processes keep changing the versions."""
 
 TAIL, HEAD = "tail", "head"
 UNFINISHED_SECONDS = 86_400
 """The TTL of a piece that no version references yet."""
-_WRITE_TRIES = 3
+_WRITE_ATTEMPTS = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class StoredVersions:
     """A view's versions, as stored in Redis (None if there are none) and decoded."""
 
     raw: bytes | None = None
@@ -46,7 +46,7 @@ class Piece:
 
 
 @dataclass(frozen=True, slots=True)
-class Portion:
+class BatchLimits:
     """Limits the size of one write command or script, which blocks other Redis clients."""
 
     cells: int = 2_000
@@ -54,11 +54,11 @@ class Portion:
 
     def of(self, cells: Iterable[Cell]) -> Iterator[dict[bytes, bytes]]:
         """Encodes cells for storage and yields them in batches."""
-        rows = ((CELL + key, sealed_cell(key, cell)) for key, cell in cells)
-        return in_portions(rows, self.size, self.cells)
+        rows = ((CELL + key, seal_cell(key, cell)) for key, cell in cells)
+        return batch_cells(rows, self.size, self.cells)
 
 
-PORTION = Portion()
+BATCH_LIMITS = BatchLimits()
 """The default limits, small enough for Redis on a shared core to write in milliseconds."""
 
 
@@ -70,7 +70,7 @@ class Versions:
         self._prefix = prefix
         self._change_script = client.register_script(CHANGE)
         self._count_script = client.register_script(COUNT)
-        self.seen: dict[str, Known] = {}
+        self.seen: dict[str, StoredVersions] = {}
 
     def key(self, view: str) -> bytes:
         """The key of a view's versions."""
@@ -80,36 +80,41 @@ class Versions:
         """The key of a piece."""
         return b"%s:%s" % (self._prefix, name.encode())
 
-    def now(self, view: str) -> Known:
+    def now(self, view: str) -> StoredVersions:
         """The current versions of a view."""
         raw: Any = self._client.get(self.key(view))
         current = self.seen.get(view)
         return current if current is not None and current.raw == raw else self.see(view, raw)
 
-    def see(self, view: str, raw: bytes | None) -> Known:
+    def see(self, view: str, raw: bytes | None) -> StoredVersions:
         """Caches a view's versions as they were read."""
-        current = self.seen[view] = Known(raw, decode(raw)) if raw else Known()
+        current = self.seen[view] = StoredVersions(raw, decode(raw)) if raw else StoredVersions()
         return current
 
     def change(
         self, view: str, change: Callable[[Entries], Entries], new: Piece | None = None
     ) -> None:
         """Replaces a view's versions and pieces; retries if another process changed them."""
-        for _ in range(TRIES):
+        for _ in range(MAX_ATTEMPTS):
             current = self.now(view)
             after = change(current.entries)
             if after == current.entries:
                 return
             obsolete = sorted(pieces(current.entries) - pieces(after))
-            status = self._changed(view, current, encode(after), new, obsolete)
+            status = self._compare_and_set(view, current, encode(after), new, obsolete)
             if status == LOST:
-                raise damaged(f"the tail of {view}")
+                raise damage_error(f"the tail of {view}")
             if status != STALE:
                 return
-        raise unstable(view)
+        raise contention_error(view)
 
-    def _changed(
-        self, view: str, current: Known, after: bytes, new: Piece | None, obsolete: list[str]
+    def _compare_and_set(
+        self,
+        view: str,
+        current: StoredVersions,
+        after: bytes,
+        new: Piece | None,
+        obsolete: list[str],
     ) -> int:
         key = self.key(view)
         kind, mark = (new.kind, new.mark) if new else ("", b"")
@@ -131,7 +136,7 @@ class Versions:
             pipe.expire(key, UNFINISHED_SECONDS)
             pipe.execute()
         # A command that is repeated adds no cells, so this is a minimum.
-        added = sum(self._added(key, batch) for batch in batches)
+        added = sum(self._write_batch(key, batch) for batch in batches)
         count = int(self._count_script(keys=[key], args=[added]))
         if count == LOST:
             raise Unavailable(
@@ -140,9 +145,9 @@ class Versions:
             )
         return count
 
-    def _added(self, key: bytes, batch: Mapping[bytes, bytes]) -> int:
+    def _write_batch(self, key: bytes, batch: Mapping[bytes, bytes]) -> int:
         """Writes a batch, retrying on timeout so that one slow reply does not fail the piece."""
-        for _ in range(_WRITE_TRIES - 1):
+        for _ in range(_WRITE_ATTEMPTS - 1):
             with contextlib.suppress(redis.TimeoutError):
                 return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
         return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
@@ -153,12 +158,12 @@ def layers(name: str) -> list[str]:
     return name.split(" ")
 
 
-def pieces(entries: Iterable[Entry]) -> set[str]:
+def pieces(entries: Iterable[VersionEntry]) -> set[str]:
     """The names of all pieces that are in use."""
     return {piece for name in files(entries) for piece in layers(name)}
 
 
-def unstable(view: str) -> Unavailable:
+def contention_error(view: str) -> Unavailable:
     """Returns the error for too many concurrent changes to a view's versions."""
     return Unavailable(
         f"cannot read the versions of {view}: too many concurrent changes",

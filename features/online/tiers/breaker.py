@@ -8,15 +8,15 @@ from typing import TypeVar
 
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
-from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
+from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.system.breaker import Breaker
-from tondo.features.system.deadline import ENDLESS, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 
 Result = TypeVar("Result")
 _THREADS = 16
-_LONGEST = 800 * MILLISECOND
+_MAX_WAIT = 800 * MILLISECOND
 """The longest wait for a store, whatever the deadline: other requests queue behind this one."""
-_TOGETHER = 500
+_BATCH_SIZE = 500
 """The maximum number of entities per read; a healthy store returns them well within the timeout."""
 
 
@@ -33,8 +33,8 @@ class GuardedReads(OnlineReads):
     def versions(self, view: str) -> tuple[Version, ...]:
         return self._breaker.call(lambda: self._store.versions(view))
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
-        return _in_parts(
+    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
+        return _read_in_batches(
             entities, lambda part: self._breaker.call(lambda: self._store.read(part, at))
         )
 
@@ -54,16 +54,18 @@ class TimelyReads(OnlineReads):
         self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="tondo:read")
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        return self._timely(lambda store: store.versions(view))
+        return self._call_with_deadline(lambda store: store.versions(view))
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
-        return _in_parts(entities, lambda part: self._timely(lambda store: store.read(part, at)))
+    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
+        return _read_in_batches(
+            entities, lambda part: self._call_with_deadline(lambda store: store.read(part, at))
+        )
 
-    def _timely(self, query: Callable[[OnlineReads], Result]) -> Result:
+    def _call_with_deadline(self, query: Callable[[OnlineReads], Result]) -> Result:
         deadline = current_deadline()
-        if deadline is ENDLESS:
+        if deadline is NO_DEADLINE:
             return query(self._store)
-        remaining = min(deadline.left() * 4 // 5, _LONGEST)
+        remaining = min(deadline.left() * 4 // 5, _MAX_WAIT)
         for limit, store in self._limited:
             if limit <= remaining:
                 return query(store)
@@ -79,10 +81,13 @@ class TimelyReads(OnlineReads):
         )
 
 
-def _in_parts(
-    entities: Sequence[EntityKey], read: Callable[[Sequence[EntityKey]], Sequence[Found | None]]
-) -> Sequence[Found | None]:
-    if len(entities) <= _TOGETHER:
+def _read_in_batches(
+    entities: Sequence[EntityKey],
+    read: Callable[[Sequence[EntityKey]], Sequence[EntityCells | None]],
+) -> Sequence[EntityCells | None]:
+    if len(entities) <= _BATCH_SIZE:
         return read(entities)
-    parts = (entities[start : start + _TOGETHER] for start in range(0, len(entities), _TOGETHER))
+    parts = (
+        entities[start : start + _BATCH_SIZE] for start in range(0, len(entities), _BATCH_SIZE)
+    )
     return [result for part in parts for result in read(part)]

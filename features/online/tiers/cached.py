@@ -17,20 +17,20 @@ from typing import Generic, Protocol, TypeVar
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
-from tondo.features.online.cache import life_of
+from tondo.features.online.cache import jittered_ttl
 from tondo.features.online.sealing import (
     HEAD_BYTES,
-    opened_cell,
     pack_head,
-    sealed_cell,
+    seal_cell,
     unpack_head,
+    unseal_cell,
 )
-from tondo.features.online.store import EntityKey, Found, Head, OnlineReads, Origin, Version
+from tondo.features.online.store import EntityCells, EntityKey, Head, OnlineReads, Origin, Version
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import Clock
-from tondo.features.system.deadline import ENDLESS, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 
-Item = tuple[bytes, bytes, int]
+CacheItem = tuple[bytes, bytes, int]
 """A cache key, its value and its TTL (µs)."""
 
 
@@ -41,7 +41,7 @@ class CacheTier(Protocol):
         """The value of each name, in order; None if there is none."""
         ...
 
-    def put(self, items: Sequence[Item]) -> None:
+    def put(self, items: Sequence[CacheItem]) -> None:
         """Stores the items, replacing older ones."""
         ...
 
@@ -64,7 +64,7 @@ class MemoryTier(CacheTier):
         items = [self._kept.get(name) for name in names]
         return [None if item is None or item[1] <= now else item[0] for item in items]
 
-    def put(self, items: Sequence[Item]) -> None:
+    def put(self, items: Sequence[CacheItem]) -> None:
         now = self._clock.now()
         with self._lock:
             for name, raw, ttl_us in items:
@@ -82,11 +82,11 @@ class MemoryTier(CacheTier):
 
 _SPREAD = 50  # lifetimes differ by up to 2 %: more costs hits, less makes too many expire together
 
-Sought = Mapping[bytes, tuple[EntityKey, Version]]
+Lookups = Mapping[bytes, tuple[EntityKey, Version]]
 """Maps each cache key to its (view, entity key) and version."""
-_FETCHED = struct.Struct("<q")
+_FETCH_TIME = struct.Struct("<q")
 _LENGTH = struct.Struct("<i")
-_NOTHING = _LENGTH.pack(-1)
+_ABSENT_LENGTH = _LENGTH.pack(-1)
 _NAME_BYTES = 20
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
@@ -94,7 +94,7 @@ Value = TypeVar("Value")
 
 def shared_life(life_us: int, key: bytes, *, is_known: bool = True) -> int:
     """Returns the jittered TTL of an entity's cells in shared caches, at most ``life_us``."""
-    return life_of(life_us, key, is_known=is_known, spread=_SPREAD)
+    return jittered_ttl(life_us, key, is_known=is_known, spread=_SPREAD)
 
 
 class CachedReads(OnlineReads):
@@ -116,14 +116,14 @@ class CachedReads(OnlineReads):
         life_us: int,
         breaker: Breaker | None = None,
     ) -> None:
-        self._below = below
+        self._backend = below
         self._tier = tier
         self._clock = clock
         self._name = name
         self._life = life_us
         self._breaker = breaker or Breaker(clock)
         self._versions: dict[str, tuple[int, tuple[Version, ...]]] = {}
-        self._flights: Flights[bytes, Found] = Flights()
+        self._flights: SingleFlight[bytes, EntityCells] = SingleFlight()
 
     def versions(self, view: str) -> tuple[Version, ...]:
         """Returns a view's versions, refreshed once a second; uses cached versions if that fails.
@@ -135,26 +135,28 @@ class CachedReads(OnlineReads):
         latest = self._versions.get(view)
         if latest is None or not 0 <= now - latest[0] < SECOND:
             try:
-                latest = self._versions[view] = now, self._below.versions(view)
+                latest = self._versions[view] = now, self._backend.versions(view)
             except Unavailable:
                 if latest is None or now - latest[0] >= self._life:
                     raise
         return latest[1]
 
-    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[Found | None]:
+    def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         versions = self._versions_at({view for view, _ in entities}, at)
-        results: dict[EntityKey, Found | None] = {}
+        results: dict[EntityKey, EntityCells | None] = {}
         lookups: dict[bytes, tuple[EntityKey, Version]] = {}
         for view, key in entities:
             version = versions.get(view)
             if version is not None:
-                lookups[name_of(version, key)] = (view, key), version
+                lookups[cache_key(version, key)] = (view, key), version
             else:
-                results[view, key] = Found() if view in versions else None
-        cached = self._flights.get(list(lookups), lambda names: self._looked(names, lookups, at))
-        if self._has_flipped(cached, lookups):
+                results[view, key] = EntityCells() if view in versions else None
+        cached = self._flights.get(
+            list(lookups), lambda names: self._read_through(names, lookups, at)
+        )
+        if self._has_version_changed(cached, lookups):
             with contextlib.suppress(Unavailable):
-                return self._below.read(entities, at)
+                return self._backend.read(entities, at)
         results |= {lookups[name][0]: result for name, result in cached.items()}
         return [results[each] for each in entities]
 
@@ -166,7 +168,9 @@ class CachedReads(OnlineReads):
                 versions[view] = catalog.version_at(self.versions(view), at)
         return versions
 
-    def _has_flipped(self, results: Mapping[bytes, Found | None], lookups: Sought) -> bool:
+    def _has_version_changed(
+        self, results: Mapping[bytes, EntityCells | None], lookups: Lookups
+    ) -> bool:
         """Whether any view's version changed during the read, so that it must be retried."""
         has_changed = False
         for name, result in results.items():
@@ -176,14 +180,16 @@ class CachedReads(OnlineReads):
                 has_changed = True
         return has_changed
 
-    def _looked(self, names: list[bytes], lookups: Sought, at: int) -> dict[bytes, Found | None]:
+    def _read_through(
+        self, names: list[bytes], lookups: Lookups, at: int
+    ) -> dict[bytes, EntityCells | None]:
         """Reads from the cache, then fetches the misses from the backend and caches them."""
-        result: dict[bytes, Found | None] = dict.fromkeys(names)
+        result: dict[bytes, EntityCells | None] = dict.fromkeys(names)
         result |= self._kept(names, lookups, at)
         missing = [name for name in names if result[name] is None]
         if missing:
             with contextlib.suppress(Unavailable):
-                responses = self._below.read([lookups[name][0] for name in missing], at)
+                responses = self._backend.read([lookups[name][0] for name in missing], at)
                 for name, cells in zip(missing, responses, strict=True):
                     if cells is not None and cells.origin is None:  # from no other cache
                         origin = self._origin("store", cells, lookups[name][0][1], at)
@@ -192,7 +198,7 @@ class CachedReads(OnlineReads):
                 self._keep([(result[name], lookups[name][0][1]) for name in missing], at)
         return result
 
-    def _kept(self, names: list[bytes], lookups: Sought, at: int) -> dict[bytes, Found]:
+    def _kept(self, names: list[bytes], lookups: Lookups, at: int) -> dict[bytes, EntityCells]:
         try:
             payloads = self._breaker.call(lambda: self._tier.get(names))
         except Unavailable:
@@ -200,32 +206,32 @@ class CachedReads(OnlineReads):
         results = {}
         for name, raw in zip(names, payloads, strict=True):
             (_, key), version = lookups[name]
-            entry = None if raw is None else unpack_found(name, raw, version)
+            entry = None if raw is None else unpack_result(name, raw, version)
             if entry is not None:
                 origin = self._origin(self._name, entry[0], key, entry[1])
                 if origin.fetched <= at < origin.until:
                     results[name] = dataclasses.replace(entry[0], origin=origin)
         return results
 
-    def _keep(self, results: Iterable[tuple[Found | None, bytes]], at: int) -> None:
-        items: list[Item] = []
+    def _keep(self, results: Iterable[tuple[EntityCells | None, bytes]], at: int) -> None:
+        items: list[CacheItem] = []
         for result, key in results:
             if result is None or result.version is None or result.origin is None:
                 continue
             ttl_us = result.origin.until - at
             if ttl_us > 0:
-                name = name_of(result.version, key)
-                items.append((name, pack_found(name, result, result.origin.fetched), ttl_us))
+                name = cache_key(result.version, key)
+                items.append((name, pack_result(name, result, result.origin.fetched), ttl_us))
         if items:
             with contextlib.suppress(Unavailable):
                 self._breaker.call(lambda: self._tier.put(items))
 
-    def _origin(self, tier: str, result: Found, key: bytes, fetched: int) -> Origin:
+    def _origin(self, tier: str, result: EntityCells, key: bytes, fetched: int) -> Origin:
         is_known = result.tail is not None or any(cell is not None for cell in result.heads)
         return Origin(tier, fetched, fetched + shared_life(self._life, key, is_known=is_known))
 
 
-def name_of(version: Version, key: bytes) -> bytes:
+def cache_key(version: Version, key: bytes) -> bytes:
     """Returns the cache key for an entity in a version: a hash that hides the entity key."""
     return blake2b(key, digest_size=_NAME_BYTES, key=_digest(version)).digest()
 
@@ -235,25 +241,25 @@ def _digest(version: Version) -> bytes:
     return blake2b(repr(astuple(version)).encode(), digest_size=32).digest()
 
 
-def pack_found(name: bytes, result: Found, fetched: int) -> bytes:
+def pack_result(name: bytes, result: EntityCells, fetched: int) -> bytes:
     """Encodes an entity's cells and their fetch time (µs) for the cache."""
     cells = (b"" if cell is None else cell for cell in (result.tail, *result.heads))
     lengths = (
-        _NOTHING if cell is None else _LENGTH.pack(len(cell))
+        _ABSENT_LENGTH if cell is None else _LENGTH.pack(len(cell))
         for cell in (result.tail, *result.heads)
     )
-    parts = chain([_FETCHED.pack(fetched)], lengths, map(pack_head, result.positions), cells)
-    return sealed_cell(name, b"".join(parts))
+    parts = chain([_FETCH_TIME.pack(fetched)], lengths, map(pack_head, result.positions), cells)
+    return seal_cell(name, b"".join(parts))
 
 
-def unpack_found(name: bytes, raw: bytes, version: Version) -> tuple[Found, int] | None:
+def unpack_result(name: bytes, raw: bytes, version: Version) -> tuple[EntityCells, int] | None:
     """Decodes cached cells and their fetch time; returns None if the bytes are damaged."""
     try:
-        raw = opened_cell(name, raw, "a cached cell")
+        raw = unseal_cell(name, raw, "a cached cell")
     except DamagedData:
         return None
-    (fetched,) = _FETCHED.unpack_from(raw)
-    count, offset = version.partitions + 1, _FETCHED.size
+    (fetched,) = _FETCH_TIME.unpack_from(raw)
+    count, offset = version.partitions + 1, _FETCH_TIME.size
     lengths = [_LENGTH.unpack_from(raw, offset + i * _LENGTH.size)[0] for i in range(count)]
     offset += count * _LENGTH.size
     positions: list[Head] = []
@@ -264,14 +270,14 @@ def unpack_found(name: bytes, raw: bytes, version: Version) -> tuple[Found, int]
     for length in lengths:
         cells.append(None if length < 0 else raw[offset : offset + length])
         offset += max(length, 0)
-    return Found(version, cells[0], tuple(cells[1:]), tuple(positions)), fetched
+    return EntityCells(version, cells[0], tuple(cells[1:]), tuple(positions)), fetched
 
 
-class Flights(Generic[Key, Value]):
+class SingleFlight(Generic[Key, Value]):
     """Coalesces concurrent fetches, so that a key that several threads need is fetched once."""
 
     def __init__(self) -> None:
-        self._under_way: dict[Key, Future[Value | None]] = {}
+        self._in_flight: dict[Key, Future[Value | None]] = {}
         self._lock = threading.Lock()
 
     def get(
@@ -284,29 +290,29 @@ class Flights(Generic[Key, Value]):
         themselves, as they do after waiting for most of their time. ``fetch`` must look into the
         cache first, so that values that have just arrived are not fetched again.
         """
-        claims, others = self._claimed(keys)
-        values = dict(self._fetched(claims, fetch)) if claims else {}
+        claims, others = self._claim(keys)
+        values = dict(self._fetch_claimed(claims, fetch)) if claims else {}
         # Wait only after fetching: two threads may need each other's keys.
         for key, flight in others.items():
             values[key] = _landed(flight)
         missed = [key for key in others if values[key] is None]
         return values | dict(fetch(missed)) if missed else values
 
-    def _claimed(
+    def _claim(
         self, keys: Sequence[Key]
     ) -> tuple[dict[Key, Future[Value | None]], dict[Key, Future[Value | None]]]:
         claims: dict[Key, Future[Value | None]] = {}
         others: dict[Key, Future[Value | None]] = {}
         with self._lock:
             for key in dict.fromkeys(keys):
-                flight = self._under_way.get(key)
+                flight = self._in_flight.get(key)
                 if flight is None:
-                    claims[key] = self._under_way[key] = Future()
+                    claims[key] = self._in_flight[key] = Future()
                 else:
                     others[key] = flight
         return claims, others
 
-    def _fetched(
+    def _fetch_claimed(
         self,
         claims: Mapping[Key, Future[Value | None]],
         fetch: Callable[[list[Key]], Mapping[Key, Value | None]],
@@ -323,14 +329,14 @@ class Flights(Generic[Key, Value]):
         finally:
             with self._lock:
                 for key in claims:
-                    del self._under_way[key]
+                    del self._in_flight[key]
         return values
 
 
 def _landed(flight: Future[Value | None]) -> Value | None:
     """Waits for another thread's fetch; returns None if the deadline is about to pass."""
     deadline = current_deadline()
-    timeout_s = None if deadline is ENDLESS else deadline.left() * 4 // 5 / SECOND
+    timeout_s = None if deadline is NO_DEADLINE else deadline.left() * 4 // 5 / SECOND
     try:
         return flight.result(timeout_s)
     except TimeoutError:

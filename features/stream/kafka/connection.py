@@ -16,7 +16,7 @@ from confluent_kafka import KafkaException
 from tondo.features.errors import BadInput, Unavailable
 
 _log = logging.getLogger("tondo.kafka")
-_AGAIN_S = 60
+_LOG_INTERVAL_S = 60
 _DURATION = re.compile(r"after \d+ms ")
 _HINT = "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
 _HINTS = {
@@ -87,7 +87,7 @@ def unavailable(target: str, reason: object) -> Unavailable:
 
 
 @contextmanager
-def answering(target: str) -> Iterator[None]:
+def translate_kafka_errors(target: str) -> Iterator[None]:
     """Translates Kafka errors into Unavailable."""
     try:
         yield
@@ -99,7 +99,7 @@ def _hint(text: str) -> str | None:
     return next((hint for phrase, hint in _HINTS.items() if phrase in text.lower()), None)
 
 
-class Connection:
+class KafkaConnection:
     """Broker addresses, credentials and the call timeout in seconds.
 
     Also acts as the Kafka clients' logger, to capture why a broker rejected them: clients retry
@@ -140,8 +140,8 @@ class Connection:
         text, now = _DURATION.sub("", str(parts[-1])), time.monotonic()
         if _hint(text):
             self._refusal = text
-        if now - self._logged.get(text, -_AGAIN_S) >= _AGAIN_S:
-            self._logged = {t: at for t, at in self._logged.items() if now - at < _AGAIN_S}
+        if now - self._logged.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:
+            self._logged = {t: at for t, at in self._logged.items() if now - at < _LOG_INTERVAL_S}
             self._logged[text] = now
             _log.log(level, form, *parts)
 

@@ -8,13 +8,13 @@ from contextlib import closing
 from confluent_kafka.admin import AdminClient
 
 from tondo.features.errors import Conflict
-from tondo.features.stream.frames import erased, framed_again, new_append
-from tondo.features.stream.kafka.connection import Connection, answering
-from tondo.features.stream.kafka.partition import Partition
-from tondo.features.stream.kafka.reader import Client, Record
+from tondo.features.stream.frames import erased_frame, new_append_id, reencode_frames
+from tondo.features.stream.kafka.connection import KafkaConnection, translate_kafka_errors
+from tondo.features.stream.kafka.partition import KafkaPartition
+from tondo.features.stream.kafka.reader import KafkaRecord, SharedConsumer
 from tondo.features.stream.kafka.topic import (
-    begin_topic,
     complete_topic,
+    create_next_topic,
     retire_topics,
 )
 from tondo.features.stream.kafka.writer import PartitionWriter
@@ -25,31 +25,38 @@ _CHUNK = 256  # the events of a transaction, whose rows are all in memory
 Offsets = Mapping[int, Collection[int]]
 
 
-class Erasure:
+class TopicErasure:
     """Erases events from a log's topic. Every method raises Unavailable."""
 
-    def __init__(self, connection: Connection, log: str, topic: str, row_bytes: int) -> None:
+    def __init__(self, connection: KafkaConnection, log: str, topic: str, row_bytes: int) -> None:
         self._connection = connection
         self._log, self._topic = log, topic
         self._row_bytes = row_bytes
         self._admin = AdminClient(connection.settings())
 
-    def holding(self, readers: Sequence[Partition], offsets: Offsets) -> dict[int, set[int]]:
+    def unerased_offsets(
+        self, readers: Sequence[KafkaPartition], offsets: Offsets
+    ) -> dict[int, set[int]]:
         """Returns the offsets that exist and are not yet erased, by partition."""
         return {
-            partition: _not_erased(readers[partition], set(offsets[partition]))
+            partition: _unerased_offsets(readers[partition], set(offsets[partition]))
             for partition in offsets
         }
 
     def moved(
-        self, readers: Sequence[Partition], writers: Sequence[PartitionWriter], unwanted: Offsets
+        self,
+        readers: Sequence[KafkaPartition],
+        writers: Sequence[PartitionWriter],
+        unwanted: Offsets,
     ) -> str:
         """Moves the log to a new topic and returns its name. Raises Conflict if others append."""
         for writer in writers:
             writer.settle()  # earlier writers can no longer append
         ends = [reader.end().offset for reader in readers]
-        with answering(f"the topic {self._topic}"):
-            topic = begin_topic(self._admin, self._log, self._topic, self._connection.deadline())
+        with translate_kafka_errors(f"the topic {self._topic}"):
+            topic = create_next_topic(
+                self._admin, self._log, self._topic, self._connection.deadline()
+            )
         for number, reader in enumerate(readers):
             self._copy(reader, topic, number, unwanted.get(number, ()))
         if ends != [reader.end().offset for reader in readers]:
@@ -57,31 +64,33 @@ class Erasure:
                 f"another process has appended to {self._topic} during the erasure",
                 "Stop all writers and try again.",
             )
-        with answering(f"the topic {topic}"):
+        with translate_kafka_errors(f"the topic {topic}"):
             complete_topic(self._admin, topic, self._connection.deadline())
         return topic
 
     def finish(self, topic: str) -> None:
         """Removes all topics of the log except the current one."""
-        with answering(f"the earlier topics of {self._log}"):
+        with translate_kafka_errors(f"the earlier topics of {self._log}"):
             retire_topics(self._admin, self._log, topic, self._connection.deadline())
 
-    def _copy(self, source: Partition, topic: str, number: int, unwanted: Collection[int]) -> None:
-        client = Client(self._connection, self._row_bytes)
-        new = Partition(self._connection, client, topic, number)
+    def _copy(
+        self, source: KafkaPartition, topic: str, number: int, unwanted: Collection[int]
+    ) -> None:
+        client = SharedConsumer(self._connection, self._row_bytes)
+        new = KafkaPartition(self._connection, client, topic, number)
         writer = PartitionWriter(self._connection, topic, number, new, self._row_bytes)
         with closing(client), closing(writer):
             for records in _chunks(source, source.offset_at(NEVER), source.end().offset):
                 events = [
-                    erased(record.frame)
+                    erased_frame(record.frame)
                     if record.frame.offset in unwanted
                     else (record.frame, record.payload)
                     for record in records
                 ]
-                writer.put(framed_again(events, new_append()))
+                writer.put(reencode_frames(events, new_append_id()))
 
 
-def _not_erased(reader: Partition, offsets: Collection[int]) -> set[int]:
+def _unerased_offsets(reader: KafkaPartition, offsets: Collection[int]) -> set[int]:
     retained = range(reader.offset_at(NEVER), reader.end().offset)
     candidates = {offset for offset in offsets if offset in retained}
     if not candidates:
@@ -94,7 +103,7 @@ def _not_erased(reader: Partition, offsets: Collection[int]) -> set[int]:
     }
 
 
-def _chunks(reader: Partition, start: int, end: int) -> Iterator[list[Record]]:
+def _chunks(reader: KafkaPartition, start: int, end: int) -> Iterator[list[KafkaRecord]]:
     """Yields batches of events from ``start`` up to ``end``."""
     while start < end:
         records = reader.records(start, min(_CHUNK, end - start))

@@ -6,14 +6,14 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from tondo.features.errors import BadInput
-from tondo.features.stream.kafka.connection import Access, Connection
-from tondo.features.stream.kafka.erasure import Erasure
-from tondo.features.stream.kafka.partition import Partition
-from tondo.features.stream.kafka.reader import Client
+from tondo.features.stream.kafka.connection import Access, KafkaConnection
+from tondo.features.stream.kafka.erasure import TopicErasure
+from tondo.features.stream.kafka.partition import KafkaPartition
+from tondo.features.stream.kafka.reader import SharedConsumer
 from tondo.features.stream.kafka.topic import open_topic, remove_topic
 from tondo.features.stream.kafka.writer import PartitionWriter
-from tondo.features.stream.log import Event, EventLog, check_count, check_partition
-from tondo.features.stream.rows import Packed, pack_rows
+from tondo.features.stream.log import Event, EventLog, check_partition, check_partition_count
+from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 
 ROW_BYTES = 16 << 20
@@ -47,8 +47,8 @@ class KafkaLog(EventLog):
         row_bytes: int = ROW_BYTES,
         access: Access | None = None,
     ) -> None:
-        check_count(partitions)
-        self._connection = Connection(servers, timeout_s, access or Access())
+        check_partition_count(partitions)
+        self._connection = KafkaConnection(servers, timeout_s, access or Access())
         self._row_bytes = row_bytes
         self._clock = clock
         self._name = topic
@@ -96,8 +96,8 @@ class KafkaLog(EventLog):
         """
         for partition in offsets:
             check_partition(partition, self.partitions)
-        erasure = Erasure(self._connection, self._name, self._topic, self._row_bytes)
-        unerased = erasure.holding(self._readers, offsets)
+        erasure = TopicErasure(self._connection, self._name, self._topic, self._row_bytes)
+        unerased = erasure.unerased_offsets(self._readers, offsets)
         if any(unerased.values()):
             topic = erasure.moved(self._readers, self._writers, unerased)
             self.close()
@@ -129,16 +129,19 @@ class KafkaLog(EventLog):
         """Switches to a topic."""
         connection, row_bytes = self._connection, self._row_bytes
         self._topic = topic
-        self._clients = [Client(connection, row_bytes) for _ in range(min(partitions, _CLIENTS))]
+        self._clients = [
+            SharedConsumer(connection, row_bytes) for _ in range(min(partitions, _CLIENTS))
+        ]
         self._readers = [
-            Partition(connection, self._clients[p % _CLIENTS], topic, p) for p in range(partitions)
+            KafkaPartition(connection, self._clients[p % _CLIENTS], topic, p)
+            for p in range(partitions)
         ]
         self._writers = [
             PartitionWriter(connection, topic, p, reader, row_bytes)
             for p, reader in enumerate(self._readers)
         ]
 
-    def _check_size(self, rows: Sequence[Packed]) -> None:
+    def _check_size(self, rows: Sequence[PackedRow]) -> None:
         for number, (payload, _) in enumerate(rows):
             if len(payload) > self._row_bytes:
                 raise BadInput(

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.stream.frames import event_of
-from tondo.features.stream.kafka.connection import Connection, Deadline, unavailable
-from tondo.features.stream.kafka.reader import Client, Extent, PartitionReader, Record
-from tondo.features.stream.log import NEVER, Event, missing, removed
+from tondo.features.stream.frames import decode_event
+from tondo.features.stream.kafka.connection import Deadline, KafkaConnection, unavailable
+from tondo.features.stream.kafka.reader import Extent, KafkaRecord, PartitionReader, SharedConsumer
+from tondo.features.stream.log import NEVER, Event, expired_offset_error, missing_event_error
 
 
-class End(NamedTuple):
+class PartitionEnd(NamedTuple):
     """The next offset, when the last event was appended, and the position after that event."""
 
     offset: int
@@ -24,16 +24,18 @@ class End(NamedTuple):
     high: int
 
 
-class Partition:
+class KafkaPartition:
     """A thread-safe view of one partition. Every method raises Unavailable on timeout."""
 
-    def __init__(self, connection: Connection, client: Client, topic: str, partition: int) -> None:
+    def __init__(
+        self, connection: KafkaConnection, client: SharedConsumer, topic: str, partition: int
+    ) -> None:
         self._connection = connection
         self._reader = PartitionReader(client, topic, partition)
         self._lock = client.lock
-        self._end = End(0, NEVER, 0)
+        self._end = PartitionEnd(0, NEVER, 0)
         self._next = (0, 0)
-        self._first: tuple[int, Record] | None = None
+        self._first: tuple[int, KafkaRecord] | None = None
 
     @property
     def name(self) -> str:
@@ -42,23 +44,23 @@ class Partition:
 
     def read(self, offset: int, limit: int) -> list[Event]:
         """Returns up to ``limit`` events, starting at ``offset``."""
-        return [event_of(r.frame, r.payload) for r in self.records(offset, limit)]
+        return [decode_event(r.frame, r.payload) for r in self.records(offset, limit)]
 
-    def records(self, offset: int, limit: int) -> list[Record]:
+    def records(self, offset: int, limit: int) -> list[KafkaRecord]:
         """Returns up to ``limit`` raw Kafka records, starting at ``offset``."""
         if offset < 0:
-            raise removed(offset, 0)
+            raise expired_offset_error(offset, 0)
         deadline = self._connection.deadline()
         with self._lock:
             return self._records(offset, limit, deadline)
 
-    def end(self, deadline: Deadline | None = None) -> End:
+    def end(self, deadline: Deadline | None = None) -> PartitionEnd:
         """Returns the end of the partition, where the next event will be written."""
         deadline = deadline or self._connection.deadline()
         with self._lock:
-            return self._known_end(self._reader.extent(deadline), deadline)
+            return self._refresh_end(self._reader.extent(deadline), deadline)
 
-    def wait_for(self, end: End, deadline: Deadline) -> None:
+    def wait_for(self, end: PartitionEnd, deadline: Deadline) -> None:
         """Waits until events up to a committed end can be read."""
         with self._lock:
             while (extent := self._reader.extent(deadline)).high < end.high:
@@ -72,8 +74,8 @@ class Partition:
         deadline = self._connection.deadline()
         with self._lock:
             extent = self._reader.extent(deadline)
-            end = self._known_end(extent, deadline)
-            first = self._first_kept(extent, deadline)
+            end = self._refresh_end(extent, deadline)
+            first = self._first_retained(extent, deadline)
             if first is None or appended_at > end.before:
                 return end.offset
             if appended_at <= first.frame.appended_at:
@@ -86,15 +88,17 @@ class Partition:
             records = self._records(offset, 1, deadline)
             return bool(records) and records[0].key == frame
 
-    def _records(self, offset: int, limit: int, deadline: Deadline) -> list[Record]:
+    def _records(self, offset: int, limit: int, deadline: Deadline) -> list[KafkaRecord]:
         extent = self._reader.extent(deadline)
         try:
             position = self._position_of(offset, extent, deadline)
             records = self._reader.records(position, extent.high, limit, deadline)
         except NotFound:  # removed between two requests
-            first = self._first_kept(self._reader.extent(deadline), deadline)
-            raise removed(offset, first.frame.offset if first else offset + 1) from None
-        self._check_row(offset, records)
+            first = self._first_retained(self._reader.extent(deadline), deadline)
+            raise expired_offset_error(
+                offset, first.frame.offset if first else offset + 1
+            ) from None
+        self._check_consecutive(offset, records)
         if records:
             self._next = (records[-1].frame.offset + 1, records[-1].after)
         return records
@@ -103,15 +107,17 @@ class Partition:
         """The position of the event at an offset; after the end if it does not exist yet."""
         if offset == self._next[0] and self._next[1] >= extent.low:
             return self._next[1]
-        end = self._known_end(extent, deadline)
+        end = self._refresh_end(extent, deadline)
         if offset >= end.offset:
             return extent.high
-        first = self._first_kept(extent, deadline)
+        first = self._first_retained(extent, deadline)
         if first is None or offset < first.frame.offset:
-            raise removed(offset, first.frame.offset if first else end.offset)
-        return self._found(offset, first, end, deadline)
+            raise expired_offset_error(offset, first.frame.offset if first else end.offset)
+        return self._find_position(offset, first, end, deadline)
 
-    def _found(self, offset: int, first: Record, end: End, deadline: Deadline) -> int:
+    def _find_position(
+        self, offset: int, first: KafkaRecord, end: PartitionEnd, deadline: Deadline
+    ) -> int:
         """Finds an offset's Kafka position by binary search."""
         low = first.position + offset - first.frame.offset
         high = end.high - (end.offset - offset)
@@ -131,8 +137,8 @@ class Partition:
         return low
 
     def _first_since(
-        self, appended_at: int, before: Record, extent: Extent, deadline: Deadline
-    ) -> Record:
+        self, appended_at: int, before: KafkaRecord, extent: Extent, deadline: Deadline
+    ) -> KafkaRecord:
         """Finds the first event appended at or after a time, which must follow ``before``."""
         low, high, first = before.after, extent.high, before
         while low < high:
@@ -144,13 +150,13 @@ class Partition:
                 low = record.after
         return first
 
-    def _first_kept(self, extent: Extent, deadline: Deadline) -> Record | None:
+    def _first_retained(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
         if self._first is None or self._first[0] != extent.low:
             record = self._reader.first(extent.low, extent.high, deadline)
             self._first = None if record is None else (extent.low, record)
         return self._first and self._first[1]
 
-    def _known_end(self, extent: Extent, deadline: Deadline) -> End:
+    def _refresh_end(self, extent: Extent, deadline: Deadline) -> PartitionEnd:
         if extent.high != self._end.high:
             last = self._last(extent, deadline)
             if last is None and extent.low > 0:
@@ -159,24 +165,24 @@ class Partition:
                     "Restore the topic from a backup, or start a new log.",
                 )
             if last is not None and last.frame.offset < self._end.offset - 1:
-                raise missing(self._end.offset, "topic", self.name)
+                raise missing_event_error(self._end.offset, "topic", self.name)
             at = (0, NEVER) if last is None else (last.frame.offset + 1, last.frame.appended_at)
-            self._end = End(*at, extent.high)
+            self._end = PartitionEnd(*at, extent.high)
         return self._end
 
-    def _last(self, extent: Extent, deadline: Deadline) -> Record | None:
+    def _last(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
         """The last event; uncommitted ones may follow it."""
         step = 8
         while True:
             start = max(extent.low, extent.high - step)
             records = self._reader.records(start, extent.high, step, deadline)
             if records or start == extent.low:
-                self._check_row(records[0].frame.offset if records else 0, records)
+                self._check_consecutive(records[0].frame.offset if records else 0, records)
                 return records[-1] if records else None
             step *= 8
 
-    def _check_row(self, first: int, records: Sequence[Record]) -> None:
+    def _check_consecutive(self, first: int, records: Sequence[KafkaRecord]) -> None:
         """Raises DamagedData unless the records have consecutive offsets."""
         for number, record in enumerate(records, first):
             if record.frame.offset != number:
-                raise missing(number, "topic", self.name)
+                raise missing_event_error(number, "topic", self.name)

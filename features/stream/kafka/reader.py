@@ -9,15 +9,15 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Topic
 
 from tondo.features.errors import NotFound
 from tondo.features.stream.frames import Frame, read_frame
-from tondo.features.stream.kafka.connection import Connection, Deadline, unavailable
+from tondo.features.stream.kafka.connection import Deadline, KafkaConnection, unavailable
 
 _CHUNK = 10_000
-_PATIENCE_S = 1.0
+_POLL_TIMEOUT_S = 1.0
 _GROUP = "tondo"  # every consumer must name one; nothing is committed to it
 _REMOVED = (KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 
 
-class Record(NamedTuple):
+class KafkaRecord(NamedTuple):
     """An event at its position in Kafka; ``after`` is the earliest position of the next one."""
 
     position: int
@@ -38,33 +38,33 @@ class Extent(NamedTuple):
     high: int
 
 
-class Client:
+class SharedConsumer:
     """A Kafka consumer shared by partition readers, guarded by ``lock``.
 
     A consumer starts several threads plus one per broker, so it is created on the first read.
     """
 
-    def __init__(self, connection: Connection, row_bytes: int) -> None:
+    def __init__(self, connection: KafkaConnection, row_bytes: int) -> None:
         self.lock = threading.Lock()
         self.reader: PartitionReader | None = None
         self._connection, self._row_bytes = connection, row_bytes
-        self._opened: Consumer | None = None
+        self._consumer: Consumer | None = None
 
     @property
     def consumer(self) -> Consumer:
         """The consumer, which fetches for ``reader``."""
-        if self._opened is None:
-            self._opened = self._connected()
-        return self._opened
+        if self._consumer is None:
+            self._consumer = self._connect()
+        return self._consumer
 
     def close(self) -> None:
         """Closes the consumer; a later read opens a new one."""
         with self.lock:
-            if self._opened is not None:
-                self._opened.close()
-            self._opened = self.reader = None
+            if self._consumer is not None:
+                self._consumer.close()
+            self._consumer = self.reader = None
 
-    def _connected(self) -> Consumer:
+    def _connect(self) -> Consumer:
         row_bytes = self._row_bytes
         return Consumer(
             self._connection.settings(
@@ -91,53 +91,55 @@ class PartitionReader:
     It fetches only during a read. Every method raises Unavailable at the deadline.
     """
 
-    def __init__(self, client: Client, topic: str, partition: int) -> None:
+    def __init__(self, client: SharedConsumer, topic: str, partition: int) -> None:
         self._client = client
         self._topic, self._partition = topic, partition
         self.name = f"{topic}/{partition}"
         self._position: int | None = None
-        self._why: object = "the request timed out"
+        self._last_error: object = "the request timed out"
 
     def extent(self, deadline: Deadline) -> Extent:
         """The range of positions that can be read now."""
         while True:
             try:
                 positions = self._consumer.get_watermark_offsets(
-                    self._place(), timeout=deadline.left, cached=False
+                    self._topic_partition(), timeout=deadline.left, cached=False
                 )
                 if positions is not None:
                     return Extent(*positions)
             except KafkaException as error:
-                self._why = error.args[0].str()
+                self._last_error = error.args[0].str()
             if deadline.is_over:
-                raise unavailable(self.name, self._why)
+                raise unavailable(self.name, self._last_error)
             self._stop()  # so that the wait does not consume events
             self._consumer.poll(min(deadline.left, 0.05))
 
-    def first(self, position: int, high: int, deadline: Deadline) -> Record | None:
+    def first(self, position: int, high: int, deadline: Deadline) -> KafkaRecord | None:
         """The first event at a position or after it."""
         records = self.records(position, high, 1, deadline)
         return records[0] if records else None
 
-    def records(self, position: int, high: int, limit: int, deadline: Deadline) -> list[Record]:
+    def records(
+        self, position: int, high: int, limit: int, deadline: Deadline
+    ) -> list[KafkaRecord]:
         """Returns up to ``limit`` events from ``position`` up to, but excluding, ``high``.
 
         Raises NotFound if the position is no longer retained, DamagedData for an invalid event.
         """
-        records: list[Record] = []
+        records: list[KafkaRecord] = []
         if position >= high or limit < 1:
             return records
         try:
-            self._go(position)
-            while len(records) < limit and self._at() < high:
-                for message in self._some(min(limit - len(records), _CHUNK), deadline):
+            self._seek(position)
+            while len(records) < limit and self._current_position() < high:
+                for message in self._poll(min(limit - len(records), _CHUNK), deadline):
                     record = self._record(message)
                     if record is not None:
                         records.append(record)
         except BaseException:
             self._stop()
             raise
-        if self._at() >= high or limit == 1:
+        if self._current_position() >= high or limit == 1:
             self._stop()
         # An append committed during this read may have been fetched only partially.
         return [record for record in records if record.position < high]
@@ -146,12 +148,12 @@ class PartitionReader:
     def _consumer(self) -> Consumer:
         return self._client.consumer
 
-    def _at(self) -> int:
+    def _current_position(self) -> int:
         return self._position or 0
 
-    def _go(self, position: int) -> None:
+    def _seek(self, position: int) -> None:
         if self._position != position or self._client.reader is not self:
-            self._consumer.assign([self._place(position)])
+            self._consumer.assign([self._topic_partition(position)])
             self._position, self._client.reader = position, self
 
     def _stop(self) -> None:
@@ -159,38 +161,38 @@ class PartitionReader:
         self._position = self._client.reader = None
         self._consumer.unassign()
 
-    def _some(self, limit: int, deadline: Deadline) -> list[Message]:
+    def _poll(self, limit: int, deadline: Deadline) -> list[Message]:
         """Waits for at least one message. Raises Unavailable on timeout."""
         while True:
-            message = self._consumer.poll(min(_PATIENCE_S, deadline.left))
+            message = self._consumer.poll(min(_POLL_TIMEOUT_S, deadline.left))
             if message is not None:
                 more = self._consumer.consume(limit - 1, 0) if limit > 1 else []
                 return [message, *more]
             if deadline.is_over:
-                raise unavailable(self.name, self._why)
-            self._consumer.assign([self._place(self._at())])
+                raise unavailable(self.name, self._last_error)
+            self._consumer.assign([self._topic_partition(self._current_position())])
 
-    def _record(self, message: Message) -> Record | None:
+    def _record(self, message: Message) -> KafkaRecord | None:
         """Decodes a message, or returns None for an end-of-partition or error message."""
         error, position = message.error(), message.offset() or 0
         if error is None:
             where = f"event at position {position} of {self.name}"
             key, payload = _bytes(message.key()), _bytes(message.value())
-            record = Record(position, key, read_frame(key, payload, where), payload)
+            record = KafkaRecord(position, key, read_frame(key, payload, where), payload)
             self._position = record.after
             return record
         if error.code() == KafkaError._PARTITION_EOF:
-            self._position = max(self._at(), position)
+            self._position = max(self._current_position(), position)
         elif error.code() in _REMOVED:
             raise NotFound(
                 f"position {self._position} of {self.name} is no longer retained",
                 "Read from a later offset.",
             )
         else:
-            self._why = error.str()
+            self._last_error = error.str()
         return None
 
-    def _place(self, position: int = 0) -> TopicPartition:
+    def _topic_partition(self, position: int = 0) -> TopicPartition:
         return TopicPartition(self._topic, self._partition, position)
 
 

@@ -24,15 +24,20 @@ from confluent_kafka.admin import (
 )
 
 from tondo.features.errors import Conflict
-from tondo.features.stream.kafka.connection import Connection, Deadline, answering, unavailable
-from tondo.features.stream.log import other_count
+from tondo.features.stream.kafka.connection import (
+    Deadline,
+    KafkaConnection,
+    translate_kafka_errors,
+    unavailable,
+)
+from tondo.features.stream.log import partition_count_error
 
-_FOR_EVER, _WEEK, _NOTHING = "-1", str(7 * 86_400_000), "1000"
+_FOREVER, _WEEK, _ONE_SECOND = "-1", str(7 * 86_400_000), "1000"
 _RETENTION = "retention.ms"
-_KEEPS = {"cleanup.policy": "delete", _RETENTION: _FOR_EVER}
+_REQUIRED_CONFIG = {"cleanup.policy": "delete", _RETENTION: _FOREVER}
 _BATCH_BYTES = 1 << 20
 """An upper bound on a batch's overhead, in addition to its rows."""
-_PATIENCE_S = 0.5
+_CONNECT_TIMEOUT_S = 0.5
 _NO_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
 _NOT_CREATED = "topic creation timed out"
 
@@ -40,15 +45,15 @@ _NOT_CREATED = "topic creation timed out"
 def current_topic(admin: AdminClient, log: str, deadline: Deadline) -> str:
     """Returns a log's current topic, defaulting to the name of its first topic."""
     for number in reversed(_numbers(admin, log, deadline)):
-        topic = _named(log, number)
-        if _configuration(admin, topic, deadline)[_RETENTION].value == _FOR_EVER:
+        topic = _topic_name(log, number)
+        if _configuration(admin, topic, deadline)[_RETENTION].value == _FOREVER:
             return topic
     return log
 
 
-def begin_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> str:
+def create_next_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> str:
     """Creates an empty topic with the settings of ``topic``, and returns its name."""
-    new_name = _named(log, max([0, *_numbers(admin, log, deadline)]) + 1)
+    new_name = _topic_name(log, max([0, *_numbers(admin, log, deadline)]) + 1)
     partitions = admin.list_topics(topic, timeout=deadline.left).topics[topic].partitions
     config = {
         name: str(entry.value)
@@ -57,31 +62,35 @@ def begin_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) ->
     }
     config[_RETENTION] = _WEEK
     spec = NewTopic(new_name, len(partitions), len(partitions[0].replicas), config=config)
-    _done(admin.create_topics([spec], operation_timeout=deadline.left), new_name, deadline)
+    _wait_for_results(
+        admin.create_topics([spec], operation_timeout=deadline.left), new_name, deadline
+    )
     _wait_for_partitions(admin, new_name, len(partitions), deadline)
     return new_name
 
 
 def complete_topic(admin: AdminClient, topic: str, deadline: Deadline) -> None:
     """Marks a topic as complete, which makes it the log's current one."""
-    _keep(admin, topic, _FOR_EVER, deadline)
+    _set_retention(admin, topic, _FOREVER, deadline)
 
 
 def retire_topics(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> None:
     """Empties the log's first topic and removes all later ones, except the current one."""
-    names = [_named(log, number) for number in _numbers(admin, log, deadline)]
+    names = [_topic_name(log, number) for number in _numbers(admin, log, deadline)]
     old = [name for name in names if name != topic]
     if old:
         futures = admin.delete_topics(old, operation_timeout=deadline.left)
-        _done(futures, ", ".join(old), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART)
+        _wait_for_results(
+            futures, ", ".join(old), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART
+        )
     if topic != log:
-        _keep(admin, log, _NOTHING, deadline)
+        _set_retention(admin, log, _ONE_SECOND, deadline)
         numbers = range(_count(admin, log, deadline))
         everything = [TopicPartition(log, number, -1) for number in numbers]
-        _done(admin.delete_records(everything), log, deadline)
+        _wait_for_results(admin.delete_records(everything), log, deadline)
 
 
-def _named(log: str, number: int) -> str:
+def _topic_name(log: str, number: int) -> str:
     # Streams have no dots in their names, so no other log is named like this.
     return f"{log}.g{number}"
 
@@ -100,18 +109,18 @@ def _configuration(
 ) -> dict[str, Any]:
     resource = ConfigResource(ResourceType.TOPIC, topic)
     futures = admin.describe_configs([resource], request_timeout=deadline.left)
-    (entries,) = _done(futures, topic, deadline, timeout_reason=timeout_reason)
+    (entries,) = _wait_for_results(futures, topic, deadline, timeout_reason=timeout_reason)
     return dict(entries)
 
 
-def _keep(admin: AdminClient, topic: str, milliseconds: str, deadline: Deadline) -> None:
+def _set_retention(admin: AdminClient, topic: str, milliseconds: str, deadline: Deadline) -> None:
     entry = ConfigEntry(_RETENTION, milliseconds, incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     futures = admin.incremental_alter_configs([resource], request_timeout=deadline.left)
-    _done(futures, topic, deadline)
+    _wait_for_results(futures, topic, deadline)
 
 
-def _done(
+def _wait_for_results(
     futures: Mapping[Any, Future[Any]],
     topic: str,
     deadline: Deadline,
@@ -133,35 +142,37 @@ def _done(
 
 
 def open_topic(
-    connection: Connection, log: str, partitions: int, replication: int, row_bytes: int
+    connection: KafkaConnection, log: str, partitions: int, replication: int, row_bytes: int
 ) -> str:
     """Returns the name of a log's topic, creating the topic if needed.
 
     Raises Conflict if its partition count differs or its settings could delete every event.
     """
     deadline = connection.deadline()
-    with answering(f"the topic {log}"):
-        admin = _let_in(connection, deadline)
+    with translate_kafka_errors(f"the topic {log}"):
+        admin = _connect_admin(connection, deadline)
         topic = current_topic(admin, log, deadline)
         if not _count(admin, topic, deadline):
             config = _new_configuration(replication, row_bytes)
             new = NewTopic(topic, partitions, replication, config=config)
             futures = admin.create_topics([new], operation_timeout=deadline.left)
             exists_code = KafkaError.TOPIC_ALREADY_EXISTS
-            _done(futures, topic, deadline, ignore_code=exists_code, timeout_reason=_NOT_CREATED)
+            _wait_for_results(
+                futures, topic, deadline, ignore_code=exists_code, timeout_reason=_NOT_CREATED
+            )
         count = _wait_for_partitions(admin, topic, 1, deadline)
         if count != partitions:
-            raise other_count(topic, count, partitions)
-        _check_kept(admin, topic, deadline)
+            raise partition_count_error(topic, count, partitions)
+        _check_retention(admin, topic, deadline)
         return topic
 
 
-def _let_in(connection: Connection, deadline: Deadline) -> AdminClient:
+def _connect_admin(connection: KafkaConnection, deadline: Deadline) -> AdminClient:
     """Connects an admin client, failing early if a broker rejects the connection."""
     admin = AdminClient(connection.settings())
     while True:
         try:
-            admin.list_topics(timeout=min(deadline.left, _PATIENCE_S))
+            admin.list_topics(timeout=min(deadline.left, _CONNECT_TIMEOUT_S))
         except KafkaException:
             admin.poll(0)  # delivers the log message with the reason to the connection
             if connection.is_refused or deadline.is_over:
@@ -170,13 +181,13 @@ def _let_in(connection: Connection, deadline: Deadline) -> AdminClient:
             return admin
 
 
-def remove_topic(connection: Connection, topic: str) -> None:
+def remove_topic(connection: KafkaConnection, topic: str) -> None:
     """Removes a topic with all of its events."""
     deadline = connection.deadline()
-    with answering(f"the topic {topic}"):
+    with translate_kafka_errors(f"the topic {topic}"):
         admin = AdminClient(connection.settings())
         futures = admin.delete_topics([topic], operation_timeout=deadline.left)
-        _done(futures, topic, deadline, timeout_reason="topic deletion timed out")
+        _wait_for_results(futures, topic, deadline, timeout_reason="topic deletion timed out")
 
 
 def _count(admin: AdminClient, topic: str, deadline: Deadline) -> int:
@@ -199,7 +210,7 @@ def _wait_for_partitions(admin: AdminClient, topic: str, min_count: int, deadlin
 def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
     """Returns the configuration for a new topic with the given replication factor."""
     config = {
-        **_KEEPS,
+        **_REQUIRED_CONFIG,
         "max.message.bytes": str(row_bytes + _BATCH_BYTES),
         "min.insync.replicas": str(max(replication - 1, 1)),
         "unclean.leader.election.enable": "false",
@@ -209,12 +220,16 @@ def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
     return config
 
 
-def _check_kept(admin: AdminClient, topic: str, deadline: Deadline) -> None:
+def _check_retention(admin: AdminClient, topic: str, deadline: Deadline) -> None:
     config = _configuration(
         admin, topic, deadline, timeout_reason="could not read its configuration"
     )
-    actual = {name: config[name].value for name in _KEEPS}
-    wrong = [f"{name}={actual[name]}" for name, value in _KEEPS.items() if actual[name] != value]
+    actual = {name: config[name].value for name in _REQUIRED_CONFIG}
+    wrong = [
+        f"{name}={actual[name]}"
+        for name, value in _REQUIRED_CONFIG.items()
+        if actual[name] != value
+    ]
     if wrong:
         raise Conflict(
             f"the topic {topic} has {', '.join(wrong)}: it may lose all events and their offset",

@@ -13,10 +13,15 @@ from contextlib import suppress
 from confluent_kafka import KafkaError, KafkaException, Producer
 
 from tondo.features.errors import Conflict, Unavailable
-from tondo.features.stream.frames import framed, new_append
-from tondo.features.stream.kafka.connection import Connection, Deadline, answering, unavailable
-from tondo.features.stream.kafka.partition import End, Partition
-from tondo.features.stream.rows import Packed
+from tondo.features.stream.frames import encode_frames, new_append_id
+from tondo.features.stream.kafka.connection import (
+    Deadline,
+    KafkaConnection,
+    translate_kafka_errors,
+    unavailable,
+)
+from tondo.features.stream.kafka.partition import KafkaPartition, PartitionEnd
+from tondo.features.stream.rows import PackedRow
 from tondo.features.system.clock import Clock
 
 _FENCED = (
@@ -30,20 +35,25 @@ class PartitionWriter:
     """A thread-safe writer for one partition. The first append creates its producer."""
 
     def __init__(
-        self, connection: Connection, topic: str, number: int, partition: Partition, row_bytes: int
+        self,
+        connection: KafkaConnection,
+        topic: str,
+        number: int,
+        partition: KafkaPartition,
+        row_bytes: int,
     ) -> None:
         self._connection = connection
         self._topic, self._number = topic, number
         self._partition = partition
         self._message_bytes = row_bytes + (1 << 16)
         self._producer: Producer | None = None
-        self._end = End(0, 0, 0)
+        self._end = PartitionEnd(0, 0, 0)
         # A request that timed out may still reach the broker and fence a later producer of this
         # process. So until an append succeeds, a fenced producer does not mean another writer.
         self._is_in_doubt = False
         self._lock = threading.Lock()
 
-    def append(self, rows: Sequence[Packed], clock: Clock) -> int:
+    def append(self, rows: Sequence[PackedRow], clock: Clock) -> int:
         """Adds rows, all or none, and returns the offset after the last one.
 
         Raises Conflict if another process has taken the partition over. Nothing is added then, and
@@ -51,13 +61,13 @@ class PartitionWriter:
         """
         deadline = self._connection.deadline()
         with self._lock:
-            return self._added(rows, clock, deadline, tries=2)
+            return self._append_with_retry(rows, clock, deadline, tries=2)
 
     def settle(self) -> int:
         """Takes the partition over unless this writer has it, and returns its end."""
         deadline = self._connection.deadline()
         with self._lock:
-            self._taken(deadline)
+            self._acquire_producer(deadline)
             return self._end.offset
 
     def put(self, entries: Sequence[tuple[bytes, bytes]]) -> None:
@@ -66,9 +76,9 @@ class PartitionWriter:
         Raises Unavailable if the outcome is unknown; the topic must then be discarded.
         """
         deadline = self._connection.deadline()
-        with self._lock, answering(self._partition.name):
+        with self._lock, translate_kafka_errors(self._partition.name):
             try:
-                self._send(self._taken(deadline), entries, deadline)
+                self._send(self._acquire_producer(deadline), entries, deadline)
             except BaseException:
                 self._drop()
                 raise
@@ -78,7 +88,7 @@ class PartitionWriter:
         with self._lock:
             self._drop()
 
-    def _taken(self, deadline: Deadline) -> Producer:
+    def _acquire_producer(self, deadline: Deadline) -> Producer:
         """Returns the producer, first taking over the partition if needed."""
         if self._producer is None:
             producer = Producer(
@@ -95,19 +105,21 @@ class PartitionWriter:
                 producer.init_transactions(deadline.left)
             except KafkaException as error:
                 self._is_in_doubt |= not _is_fenced(error)
-                raise self._refused(error) from error
+                raise self._append_error(error) from error
             self._end = self._partition.end(deadline)
             self._producer = producer
         return self._producer
 
-    def _added(self, rows: Sequence[Packed], clock: Clock, deadline: Deadline, tries: int) -> int:
-        producer = self._taken(deadline)
+    def _append_with_retry(
+        self, rows: Sequence[PackedRow], clock: Clock, deadline: Deadline, tries: int
+    ) -> int:
+        producer = self._acquire_producer(deadline)
         end, now = self._end, max(clock.now(), self._end.before)
-        entries = framed(rows, end.offset, now, new_append())
+        entries = encode_frames(rows, end.offset, now, new_append_id())
         try:
             self._send(producer, entries, deadline)
             # The rows are followed by the marker of their commit.
-            self._end = End(end.offset + len(rows), now, end.high + len(rows) + 1)
+            self._end = PartitionEnd(end.offset + len(rows), now, end.high + len(rows) + 1)
             self._partition.wait_for(self._end, deadline)
         except KafkaException as error:
             self._drop()
@@ -115,8 +127,8 @@ class PartitionWriter:
             if not self._was_added(end.offset, entries[0][0], error, deadline):
                 tries_left = tries - (not _is_fenced(error))
                 if not tries_left:
-                    raise self._refused(error) from error
-                return self._added(rows, clock, deadline, tries_left)
+                    raise self._append_error(error) from error
+                return self._append_with_retry(rows, clock, deadline, tries_left)
         except BaseException:
             self._drop()
             self._is_in_doubt = True
@@ -143,11 +155,11 @@ class PartitionWriter:
         if not is_overtaken:
             if deadline.is_over:
                 raise unavailable(self._partition.name, error.args[0].str()) from error
-            self._taken(deadline)
+            self._acquire_producer(deadline)
         if self._partition.has(offset, frame, deadline):
             return True
         if is_overtaken:
-            raise self._refused(error) from error
+            raise self._append_error(error) from error
         return False
 
     def _produce(self, producer: Producer, frame: bytes, row: bytes, deadline: Deadline) -> None:
@@ -161,7 +173,7 @@ class PartitionWriter:
             else:
                 return
 
-    def _refused(self, error: KafkaException) -> Conflict | Unavailable:
+    def _append_error(self, error: KafkaException) -> Conflict | Unavailable:
         """The error for a failed append."""
         if not _is_fenced(error) or self._is_in_doubt:
             return unavailable(self._partition.name, error.args[0].str())

@@ -12,8 +12,14 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from tondo.features.errors import Conflict
-from tondo.features.stream.frames import Frame, erased, framed_again, new_append, read_frame
-from tondo.features.stream.redis.servers import Servers
+from tondo.features.stream.frames import (
+    Frame,
+    erased_frame,
+    new_append_id,
+    read_frame,
+    reencode_frames,
+)
+from tondo.features.stream.redis.servers import RedisServers
 from tondo.features.system.redis_server import rewrite_files
 
 _CHUNK = 1_000
@@ -29,7 +35,7 @@ return 1
 class StreamErasure:
     """Erases from the streams of one log. Raises the errors of redis-py."""
 
-    def __init__(self, servers: Servers) -> None:
+    def __init__(self, servers: RedisServers) -> None:
         self._servers = servers
         self._swap = servers.any.register_script(_SWAP)
 
@@ -38,25 +44,27 @@ class StreamErasure:
 
         Raises Conflict if a process appends to it meanwhile.
         """
-        return self._servers.at(stream, lambda redis: self._erased(redis, stream, state, offsets))
+        return self._servers.at(
+            stream, lambda redis: self._erase_stream(redis, stream, state, offsets)
+        )
 
     def finish(self, streams: Sequence[str]) -> None:
         """Has Redis rewrite its files without erased data, including that of interrupted calls."""
-        marks = [mark for mark in map(_mark, streams) if self._on(mark, "exists")]
+        marks = [mark for mark in map(_mark, streams) if self._run_command(mark, "exists")]
         if marks:
             for server in self._servers.all():
                 rewrite_files(server)
         for mark in marks:
-            self._on(mark, "delete")
+            self._run_command(mark, "delete")
 
-    def _on(self, key: str, command: str) -> Any:
+    def _run_command(self, key: str, command: str) -> Any:
         return self._servers.at(key, lambda redis: getattr(redis, command)(key))
 
-    def _erased(self, redis: Any, stream: str, state: str, offsets: Collection[int]) -> int:
+    def _erase_stream(self, redis: Any, stream: str, state: str, offsets: Collection[int]) -> int:
         copy = f"{stream}.copy"
         redis.delete(copy)
         expected_state = redis.hmget(state, ["end", "settled"])
-        present = _holding(redis, stream, offsets)
+        present = _unerased_offsets(redis, stream, offsets)
         if present:
             self._copied(redis, stream, copy, present)
             keys = [stream, state, copy, _mark(stream)]
@@ -75,13 +83,13 @@ class StreamErasure:
                     frame, row = _read(stream, entry)
                     fields: dict[Any, Any] = entry[1]
                     if frame.offset in unwanted:
-                        ((blank, row),) = framed_again([erased(frame)], new_append())
+                        ((blank, row),) = reencode_frames([erased_frame(frame)], new_append_id())
                         fields = {b"frame": blank, b"row": row}
                     pipe.xadd(copy, fields, id=entry[0])
                 pipe.execute()
 
 
-def _holding(redis: Any, stream: str, offsets: Collection[int]) -> set[int]:
+def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[int]:
     """Returns the offsets that exist and are not yet erased."""
     candidates = sorted({offset for offset in offsets if offset >= 0})
     unerased = set()

@@ -19,20 +19,20 @@ from typing import Any, NamedTuple
 from redis import exceptions
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
-from tondo.features.stream.frames import event_of, framed, new_append, read_frame
+from tondo.features.stream.frames import decode_event, encode_frames, new_append_id, read_frame
 from tondo.features.stream.log import (
     NEVER,
     Event,
     EventLog,
-    check_count,
     check_partition,
-    missing,
-    other_count,
-    removed,
+    check_partition_count,
+    expired_offset_error,
+    missing_event_error,
+    partition_count_error,
 )
 from tondo.features.stream.redis.erasure import StreamErasure
-from tondo.features.stream.redis.servers import Servers, check_durable
-from tondo.features.stream.rows import Packed, pack_rows
+from tondo.features.stream.redis.servers import RedisServers, check_durable
+from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 from tondo.features.system.redis_server import tls_hint
 
@@ -105,12 +105,12 @@ class RedisLog(EventLog):
         must_fsync: bool = True,
         password_file: Path | None = None,
     ) -> None:
-        check_count(partitions)
-        secret = None if password_file is None else _secret(password_file)
+        check_partition_count(partitions)
+        secret = None if password_file is None else _read_password(password_file)
         self._name, self._replicas = name, replicas
         self._wait_ms = int(timeout_s * 400)
-        with _server(name):
-            self._servers = Servers(url, timeout_s, secret)
+        with _translate_errors(name):
+            self._servers = RedisServers(url, timeout_s, secret)
             self._script = self._servers.any.register_script(_APPEND)
             self._settling = self._servers.any.register_script(_SETTLE)
             self._erasure = StreamErasure(self._servers)
@@ -134,15 +134,15 @@ class RedisLog(EventLog):
         packed = pack_rows(rows)
         check_partition(partition, self.partitions)
         _check_size(packed)
-        with self._appending[partition], _server(self._name):
+        with self._appending[partition], _translate_errors(self._name):
             return self._append(partition, packed) if packed else self._settle(partition)
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         check_partition(partition, self.partitions)
         if offset < 0:
-            raise removed(offset, 0)
+            raise expired_offset_error(offset, 0)
         events: list[Event] = []
-        with _server(self._name):
+        with _translate_errors(self._name):
             while len(events) < limit:
                 count = min(_CHUNK, limit - len(events))
                 chunk = self._chunk(partition, offset + len(events), count)
@@ -158,7 +158,7 @@ class RedisLog(EventLog):
         """
         for partition in offsets:
             check_partition(partition, self.partitions)
-        with _server(self._name):
+        with _translate_errors(self._name):
             erased = sum(
                 self._erasure.erase(self._stream(partition), self._state(partition), event_offsets)
                 for partition, event_offsets in offsets.items()
@@ -172,12 +172,12 @@ class RedisLog(EventLog):
 
     def end(self, partition: int) -> int:
         check_partition(partition, self.partitions)
-        with _server(self._name):
+        with _translate_errors(self._name):
             return self._known_end(partition).offset
 
     def offset_at(self, partition: int, appended_at: int) -> int:
         check_partition(partition, self.partitions)
-        with _server(self._name):
+        with _translate_errors(self._name):
             end = self._known_end(partition)
             first = self._first(partition)
             if not first or appended_at > end.before:
@@ -193,14 +193,14 @@ class RedisLog(EventLog):
         """Closes the connections; a later call opens new ones."""
         self._servers.close()
 
-    def _append(self, partition: int, rows: Sequence[Packed]) -> int:
+    def _append(self, partition: int, rows: Sequence[PackedRow]) -> int:
         end = self._ends[partition] or self._known_end(partition)
-        append_id = new_append()
+        append_id = new_append_id()
         while True:
             self._ends[partition] = None  # unknown until the reply arrives
             now = max(self._clock.now(), end.before)
             status, *state = self._added(
-                partition, end, now, framed(rows, end.offset, now, append_id)
+                partition, end, now, encode_frames(rows, end.offset, now, append_id)
             )
             if status == _GONE:
                 raise self._gone()
@@ -253,15 +253,17 @@ class RedisLog(EventLog):
         if end is None:
             raise self._gone()
         if offset < (_offset(entries[0]) if entries else int(end)):
-            raise self._not_there(partition, offset, int(end))
+            raise self._missing_offset_error(partition, offset, int(end))
         return [self._event(partition, offset + n, entry) for n, entry in enumerate(entries)]
 
-    def _not_there(self, partition: int, offset: int, end: int) -> NotFound | DamagedData:
+    def _missing_offset_error(
+        self, partition: int, offset: int, end: int
+    ) -> NotFound | DamagedData:
         first = self._first(partition)
         first_offset = _offset(first[0]) if first else end
         if offset < first_offset:
-            return removed(offset, first_offset)
-        return missing(offset, "stream", self._stream(partition))
+            return expired_offset_error(offset, first_offset)
+        return missing_event_error(offset, "stream", self._stream(partition))
 
     def _event(self, partition: int, offset: int, entry: Any) -> Event:
         where = f"event {offset} of {self._stream(partition)}"
@@ -269,8 +271,8 @@ class RedisLog(EventLog):
         row = fields.get(b"row", b"")
         frame = read_frame(fields.get(b"frame", b""), row, where)
         if frame.offset != offset:
-            raise missing(offset, "stream", self._stream(partition))
-        return event_of(frame, row)
+            raise missing_event_error(offset, "stream", self._stream(partition))
+        return decode_event(frame, row)
 
     def _known_end(self, partition: int) -> _End:
         state = self._state(partition)
@@ -284,12 +286,12 @@ class RedisLog(EventLog):
         count = self._servers.at(self._name, lambda redis: redis.get(self._name))
         if count is None:
             for partition in range(partitions):
-                self._at(partition, partial(_begin, self._state(partition)))
+                self._at(partition, partial(_init_partition, self._state(partition)))
             number = str(partitions)
             self._servers.at(self._name, lambda redis: redis.set(self._name, number, nx=True))
             count = self._servers.at(self._name, lambda redis: redis.get(self._name))
         if count != str(partitions).encode():
-            raise other_count(self._name, (count or b"no").decode(), partitions)
+            raise partition_count_error(self._name, (count or b"no").decode(), partitions)
 
     def _at(self, partition: int, work: Callable[[Any], Any]) -> Any:
         """Calls ``work`` with the server that owns the partition."""
@@ -315,7 +317,7 @@ class RedisLog(EventLog):
 
 
 @contextmanager
-def _server(name: str) -> Iterator[None]:
+def _translate_errors(name: str) -> Iterator[None]:
     """Translates Redis errors into Tondo errors."""
     try:
         yield
@@ -334,7 +336,7 @@ def _server(name: str) -> Iterator[None]:
         raise Unavailable(f"the log {name} is not responding: {error}", hint) from error
 
 
-def _secret(path: Path) -> str:
+def _read_password(path: Path) -> str:
     try:
         return path.read_text().strip()
     except OSError as error:
@@ -344,13 +346,13 @@ def _secret(path: Path) -> str:
         ) from error
 
 
-def _begin(state: str, redis: Any) -> None:
+def _init_partition(state: str, redis: Any) -> None:
     """Writes the end of a new partition, unless another process has done it."""
     for field, value in (("at", NEVER), ("settled", 0), ("end", 0)):
         redis.hsetnx(state, field, str(value))
 
 
-def _check_size(rows: Sequence[Packed]) -> None:
+def _check_size(rows: Sequence[PackedRow]) -> None:
     size = sum(len(payload) for payload, _ in rows)
     if size > APPEND_BYTES:
         raise BadInput(

@@ -21,11 +21,11 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from tondo.features.errors import Conflict
-from tondo.features.system.redis_server import is_absent, is_in_cluster
+from tondo.features.system.redis_server import is_in_cluster, is_unknown_command
 
 T = TypeVar("T")
 
-_MOVED = (
+_RETRYABLE_ERRORS = (
     exceptions.AskError,  # also MovedError
     exceptions.ClusterDownError,
     exceptions.ConnectionError,
@@ -39,7 +39,7 @@ _REQUIRED = {"appendonly": "yes", "appendfsync": "always"}
 _POLICY = "maxmemory-policy"
 
 
-class Servers:
+class RedisServers:
     """Finds the server of each key. Raises the errors of redis-py.
 
     Every command may be sent twice. No attempt takes longer than ``timeout_s``.
@@ -53,7 +53,7 @@ class Servers:
         }
         if password is not None:
             options["password"] = password
-        self._patience_s = timeout_s / 2
+        self._retry_timeout_s = timeout_s / 2
         self.any: Any = Redis.from_url(url, retry=Retry(NoBackoff(), 1), **options)
         is_cluster = is_in_cluster(self.any)
         self._cluster: Any = RedisCluster.from_url(url, **options) if is_cluster else None
@@ -67,7 +67,7 @@ class Servers:
             # If some slots have no server, the old map may still be right for this key.
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
                 self._refresh_map()
-        end = time.monotonic() + self._patience_s
+        end = time.monotonic() + self._retry_timeout_s
         while True:
             try:
                 return work(
@@ -75,7 +75,7 @@ class Servers:
                 )
             except exceptions.AuthenticationError:
                 raise
-            except _MOVED:
+            except _RETRYABLE_ERRORS:
                 if time.monotonic() > end:
                     self._is_map_stale = True  # this call has no time left to refresh it
                     raise
@@ -120,7 +120,7 @@ def check_durable(server: Any, url: str) -> None:
         )
     unknown = [f"{name} {value}" for name, value in _REQUIRED.items() if name not in settings]
     if unknown:
-        _tell(url.rpartition("@")[2], ", ".join(unknown))
+        _warn_unverified(url.rpartition("@")[2], ", ".join(unknown))
 
 
 def _configuration(server: Any) -> dict[str, str]:
@@ -130,7 +130,7 @@ def _configuration(server: Any) -> dict[str, str]:
         replies = [server.config_get(name) for name in (*_REQUIRED, _POLICY)]
         return {name: value for reply in replies for name, value in reply.items()}
     except exceptions.ResponseError as error:
-        if not (is_absent(error) or isinstance(error, exceptions.NoPermissionError)):
+        if not (is_unknown_command(error) or isinstance(error, exceptions.NoPermissionError)):
             raise
     info = server.info()
     settings = (
@@ -142,7 +142,7 @@ def _configuration(server: Any) -> dict[str, str]:
 
 
 @functools.cache
-def _tell(server: str, unknown: str) -> None:
+def _warn_unverified(server: str, unknown: str) -> None:
     _log.warning(
         "the Redis at %s does not show its configuration: make sure that it has %s. Otherwise it "
         "may lose acknowledged events.",

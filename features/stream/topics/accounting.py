@@ -11,11 +11,11 @@ from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import MESSAGE
 from tondo.features.stream.screen import ACCEPTED, LATE, OUTCOME, PROBLEM
 from tondo.features.stream.topics.changes import SNAPSHOT
-from tondo.features.stream.topics.conversion import Conversion, Message
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.conversion import Message, MessageConverter
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.missing_fields import count_missing
 from tondo.features.stream.topics.offsets import Stopped, signature
-from tondo.features.stream.topics.progress import Cursor, Progress
+from tondo.features.stream.topics.progress import Cursor, FeedProgress
 
 MOST_MISFITS = 100
 Row = dict[str, Any]
@@ -33,7 +33,7 @@ class Batch:
 class Accounting:
     """Turns the messages of one feed into rows."""
 
-    def __init__(self, conversion: Conversion, history: History) -> None:
+    def __init__(self, conversion: MessageConverter, history: TopicHistory) -> None:
         self._conversion, self._history, self._source = conversion, history, history.source
 
     def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
@@ -52,7 +52,7 @@ class Accounting:
             self._reject(rows)
         return converted
 
-    def take(self, messages: Sequence[Message], progress: Progress) -> Batch:
+    def take(self, messages: Sequence[Message], progress: FeedProgress) -> Batch:
         """Converts messages until one stops the stream, and advances ``progress``."""
         batch, counts, last = Batch(), progress.counts, dict[int, Message]()
         converted = self.convert(messages, is_history=not progress.has_history)
@@ -67,7 +67,7 @@ class Accounting:
                 cursor.rewound = f"now has a different message at offset {offset}"
                 break
             if not (stored and (partition, offset) in stored):
-                if cursor.misfits >= MOST_MISFITS and rows and not _is_misfit(rows[0]):
+                if cursor.misfits >= MOST_MISFITS and rows and not _is_malformed(rows[0]):
                     # The run is replayed first, so that its messages keep their order.
                     progress.replay_from, cursor.misfits = cursor.first_misfit, 0
                     break
@@ -89,18 +89,20 @@ class Accounting:
         count_missing(self._source, events, progress)
         return batch
 
-    def _count(self, message: Message, rows: list[Row], cursor: Cursor, progress: Progress) -> None:
+    def _count(
+        self, message: Message, rows: list[Row], cursor: Cursor, progress: FeedProgress
+    ) -> None:
         counts = progress.counts
         if not rows:
             counts.tombstones += 1
             return
         row = rows[0]
         if SNAPSHOT in row:
-            self._see_snapshot(message, row.pop(SNAPSHOT), cursor, progress)
+            self._track_snapshot(message, row.pop(SNAPSHOT), cursor, progress)
         elif PROBLEM not in row:
             cursor.is_in_snapshot = False
-        if _is_misfit(row):
-            self._extend_run(message, row[PROBLEM], cursor, counts.next_letter)
+        if _is_malformed(row):
+            self._count_malformed(message, row[PROBLEM], cursor, counts.next_letter)
         else:
             cursor.misfits = 0
         cursor.late = cursor.late + 1 if row.get(OUTCOME) == LATE else 0
@@ -115,8 +117,8 @@ class Accounting:
         else:
             counts.events += 1
 
-    def _see_snapshot(
-        self, message: Message, mark: str, cursor: Cursor, progress: Progress
+    def _track_snapshot(
+        self, message: Message, mark: str, cursor: Cursor, progress: FeedProgress
     ) -> None:
         """Reports a snapshot that follows changes, or starts again after an interruption."""
         was_in_snapshot, ids = cursor.is_in_snapshot, self._source.id_columns
@@ -134,7 +136,7 @@ class Accounting:
             )
         cursor.is_in_snapshot = stage != "last"
 
-    def _extend_run(self, message: Message, reason: str, cursor: Cursor, number: int) -> None:
+    def _count_malformed(self, message: Message, reason: str, cursor: Cursor, number: int) -> None:
         if message.offset < cursor.tolerated_until:
             return
         if cursor.misfits >= MOST_MISFITS:
@@ -159,6 +161,6 @@ class Accounting:
                 rows[index][0].update({PROBLEM: reason, OUTCOME: outcome})
 
 
-def _is_misfit(row: Row) -> bool:
+def _is_malformed(row: Row) -> bool:
     """Whether a message could not be read, as opposed to one that is late or breaks a rule."""
     return PROBLEM in row and OUTCOME not in row

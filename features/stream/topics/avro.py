@@ -25,28 +25,30 @@ _LABELS: Mapping[str, type] = {
     "local-timestamp-nanos": logical.LocalNanos,
     **connect.LABELS,
 }
-_IN_BYTES = ("big-decimal", "decimal", "uuid")
-_LABELLED = "tondo"
+_BINARY_TYPES = ("big-decimal", "decimal", "uuid")
+_CUSTOM_TYPE = "tondo"
 """A logical type of our own, so that other users of fastavro in this process are not affected."""
 
 
 def _label(value: Any, schema: Any, _: Any) -> Any:
-    return _LABELS[schema[_LABELLED]](value)
+    return _LABELS[schema[_CUSTOM_TYPE]](value)
 
 
 def _from_bytes(data: bytes, schema: Any, _: Any) -> Any:
     """Reads the types that fastavro does not know, and decimals, which it would round."""
-    if schema[_LABELLED] == "uuid":
+    if schema[_CUSTOM_TYPE] == "uuid":
         return UUID(bytes=data) if len(data) == 16 else data
-    if schema[_LABELLED] == "decimal":
+    if schema[_CUSTOM_TYPE] == "decimal":
         return scaled_decimal(data, int(schema.get("scale", 0)))
     stream = BytesIO(data)
     parts: list[Any] = [schemaless_reader(stream, kind, None) for kind in ("bytes", "int")]
     return scaled_decimal(*parts)
 
 
-read.LOGICAL_READERS.update({f"{kind}-{_LABELLED}": _label for kind in ("int", "long", "string")})
-read.LOGICAL_READERS.update({f"{kind}-{_LABELLED}": _from_bytes for kind in ("bytes", "fixed")})
+read.LOGICAL_READERS.update(
+    {f"{kind}-{_CUSTOM_TYPE}": _label for kind in ("int", "long", "string")}
+)
+read.LOGICAL_READERS.update({f"{kind}-{_CUSTOM_TYPE}": _from_bytes for kind in ("bytes", "fixed")})
 
 
 def avro_parser(text: str, references: Iterable[str]) -> Parse:
@@ -81,12 +83,12 @@ def _with_labels(schema: Any) -> Any:
         return [_with_labels(part) for part in schema]
     if not isinstance(schema, dict):
         return schema
-    if schema.get("logicalType") in _IN_BYTES and schema["type"] in ("bytes", "fixed"):
-        return schema | {"logicalType": _LABELLED, _LABELLED: schema["logicalType"]}
+    if schema.get("logicalType") in _BINARY_TYPES and schema["type"] in ("bytes", "fixed"):
+        return schema | {"logicalType": _CUSTOM_TYPE, _CUSTOM_TYPE: schema["logicalType"]}
     if schema.get("logicalType") != "time-millis":  # which is read as text
         for name in (schema.get("connect.name", ""), schema.get("logicalType", "")):
             if name in _LABELS and issubclass(_LABELS[name], str) == (schema["type"] == "string"):
-                return schema | {"logicalType": _LABELLED, _LABELLED: name}
+                return schema | {"logicalType": _CUSTOM_TYPE, _CUSTOM_TYPE: name}
     nested = schema.keys() & {"type", "fields", "items", "values"}
     return schema | {key: _with_labels(schema[key]) for key in nested}
 
@@ -99,7 +101,7 @@ def _defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
         default, kind = field.get("default"), _type(field)
         if isinstance(default, str) and kind.get("type") == "bytes":
             default = default.encode("latin-1", "replace")
-            if kind.get(_LABELLED) == "decimal":
+            if kind.get(_CUSTOM_TYPE) == "decimal":
                 default = scaled_decimal(default, kind.get("scale", 0))
         defaults[field["name"]] = default
     return defaults

@@ -17,7 +17,7 @@ from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column
 from tondo.features.reading.numbers import HINTS
-from tondo.features.stream.topics.logical import Refused
+from tondo.features.stream.topics.logical import InvalidValue
 from tondo.features.values.dtypes import DType, as_list
 
 Key = TypeVar("Key", bound=Hashable)
@@ -43,7 +43,7 @@ def cast_values(
 ) -> list[Any]:
     """Converts JSON values, or values of an ``arrow`` type, by the rules for files.
 
-    Those that do not fit are found by bisection, and become ``Refused``. Times become UTC µs.
+    Those that do not fit are found by bisection, and become ``InvalidValue``. Times become UTC µs.
     """
     try:
         array = cast_column(column, values if arrow is None else pa.array(values, arrow), dtype)
@@ -55,10 +55,10 @@ def cast_values(
     return [result for half in halves for result in cast_values(column, half, dtype, arrow)]
 
 
-def _refusal(column: Column, error: Exception) -> Refused:
+def _refusal(column: Column, error: Exception) -> InvalidValue:
     if not isinstance(error, BadInput):
-        return Refused(str(error))
+        return InvalidValue(str(error))
     message = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
     if error.hint in HINTS.values():
-        return Refused(message, f"{error.hint} Or declare another type in the source.")
-    return Refused(message, _OPTION.sub(r'\1="\2"', error.hint).replace('=""', "="))
+        return InvalidValue(message, f"{error.hint} Or declare another type in the source.")
+    return InvalidValue(message, _OPTION.sub(r'\1="\2"', error.hint).replace('=""', "="))

@@ -9,8 +9,8 @@ from typing import Any
 from tondo.features.definitions.sources import Source
 from tondo.features.reading.json_rows import value_of
 from tondo.features.reading.json_text import parse_json
-from tondo.features.stream.topics.logical import Composite, Micros, Millis, Nanos, Refused
-from tondo.features.stream.topics.mongodb_updates import updated
+from tondo.features.stream.topics.logical import Composite, InvalidValue, Micros, Millis, Nanos
+from tondo.features.stream.topics.mongodb_updates import apply_update
 
 Row = dict[str, Any]
 FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
@@ -36,7 +36,7 @@ def connector_of(change: Row) -> str:
     return str(source.get("connector") or "") if isinstance(source, dict) else ""
 
 
-class Changes:
+class ChangeUnpacker:
     """Unpacks the change events of a source.
 
     With ``before_image``, the old row is an event that cancels an earlier one. Without it, only new
@@ -66,7 +66,7 @@ class Changes:
 
     def rows(
         self, change: Row, defaults: Mapping[str, Any], keys: Callable[[], Collection[str]]
-    ) -> tuple[list[Row], Refused | None]:
+    ) -> tuple[list[Row], InvalidValue | None]:
         """The rows of a change, and the reason if it cannot be applied.
 
         ``defaults`` has the table's default values, and ``keys`` returns its primary key.
@@ -74,7 +74,7 @@ class Changes:
         before, after = _image(change.get("before")), _image(change.get("after"))
         description = change.get("updateDescription")
         if before and description and any(description.values()):
-            after = updated(before, description)
+            after = apply_update(before, description)
         metadata = _with_units({name: change[name] for name in self._metadata if name in change})
         for name in self._nested_metadata:
             # A column called "source" must not hide source.ts_ms.
@@ -84,7 +84,7 @@ class Changes:
             metadata[SNAPSHOT] = " ".join(str(value_of(change, f"source.{n}")) for n in _ORIGIN)
         problem = self._missing_row(change, before, after)
         if self._flag and before and self._is_only_key(change, before, defaults, keys):
-            problem = Refused("the old row seems to have only its key", FULL_IDENTITY)
+            problem = InvalidValue("the old row seems to have only its key", FULL_IDENTITY)
         if problem:
             return [metadata | (row or {}) for row in (before, after)], problem
         if self._flag is None:
@@ -94,7 +94,7 @@ class Changes:
             {**metadata, **row, self._flag: old} for row, old in images if row is not None
         ], None
 
-    def flat_rows(self, row: Row) -> tuple[list[Row], Refused | None]:
+    def flat_rows(self, row: Row) -> tuple[list[Row], InvalidValue | None]:
         """Like ``rows``, for a change that ExtractNewRecordState has flattened."""
         is_delete = row.get("__deleted") in ("true", True) or row.get("__op") == "d"
         if row.get("__op") == "r":
@@ -103,20 +103,22 @@ class Changes:
             return ([] if is_delete else [row]), None
         if self._flag not in row and (is_delete or row.get("__op") == "u"):
             hint = "Remove the transform ExtractNewRecordState."
-            return [row], Refused("before_image needs the whole change event", hint)
+            return [row], InvalidValue("before_image needs the whole change event", hint)
         return [row], None
 
-    def _missing_row(self, change: Row, before: Row | None, after: Row | None) -> Refused | None:
+    def _missing_row(
+        self, change: Row, before: Row | None, after: Row | None
+    ) -> InvalidValue | None:
         operation = change["op"]
         if operation == "t":
             hint = "Its rows still count. Use DELETE instead of TRUNCATE, or reload the source."
-            return Refused("the table was truncated", hint)
+            return InvalidValue("the table was truncated", hint)
         if self._flag and before is None and operation in ("u", "d"):
             hint = _BEFORE_HINTS.get(connector_of(change), FULL_IDENTITY)
-            return Refused("the change event is missing the old row", hint)
+            return InvalidValue("the change event is missing the old row", hint)
         if after is None and operation != "d" and (before is None or operation in ("c", "r", "u")):
             hint = _BEFORE_HINTS["mongodb"] if connector_of(change) == "mongodb" else ""
-            return Refused("the change event is missing the new row", hint)
+            return InvalidValue("the change event is missing the new row", hint)
         return None
 
     def _is_only_key(
@@ -169,4 +171,6 @@ def _is_zero(value: Any) -> bool:
         return all(_is_zero(part) for name, part in value.items() if name != "wkb")
     if isinstance(value, str):
         return _ZERO.fullmatch(value) is not None
-    return not any(value) if isinstance(value, bytes) else isinstance(value, Refused) or not value
+    return (
+        not any(value) if isinstance(value, bytes) else isinstance(value, InvalidValue) or not value
+    )

@@ -22,7 +22,7 @@ from tondo.features.reading.json_rows import values_of
 from tondo.features.stream.topics import extended_json, logical
 from tondo.features.stream.topics.casting import by_group, cast_values
 from tondo.features.stream.topics.changes import FULL_IDENTITY, Row
-from tondo.features.stream.topics.logical import Encoding, Refused, scaled_decimal
+from tondo.features.stream.topics.logical import Encoding, InvalidValue, scaled_decimal
 from tondo.features.stream.topics.time_columns import TimeColumn
 from tondo.features.values.dtypes import DType, element_of
 
@@ -37,7 +37,9 @@ _PLACEHOLDER_TEXTS = (
     str(UUID(bytes=md5(_PLACEHOLDER_BYTES, usedforsecurity=False).digest(), version=3)),
 )
 """Debezium's stand-in for an unchanged large value, as text, bytes, hstore and UUID."""
-_UNAVAILABLE = Refused("Debezium sent a placeholder for an unchanged large value", FULL_IDENTITY)
+_UNAVAILABLE = InvalidValue(
+    "Debezium sent a placeholder for an unchanged large value", FULL_IDENTITY
+)
 _BASE64 = re.compile(r"(?!Infinity$)(?:[A-Za-z0-9+/]{4})*[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]{2}")
 _UUID = re.compile(r"(?:urn:uuid:|\{)?(?:[0-9a-fA-F]-?){32}\}?")
 _DECIMAL_HINT = (
@@ -61,7 +63,7 @@ class ColumnReader:
         }
 
     def __call__(self, rows: list[Row]) -> list[Any]:
-        """The column's value in each row, as the log stores it, or ``Refused``."""
+        """The column's value in each row, as the log stores it, or ``InvalidValue``."""
         values = values_of(rows, self._name)
         if self._name.endswith(".$date"):
             values = [{"$date": value} for value in values]
@@ -82,26 +84,26 @@ class ColumnReader:
             values = [self._replacements.get(text, text) for text in values]
         if dtype in ("float", "int"):
             is_likely = self._hides_decimals and not self._column.decimal
-            values = [_unless_base64(v) if is_likely or str(v)[-1:] == "=" else v for v in values]
+            values = [_reject_base64(v) if is_likely or str(v)[-1:] == "=" else v for v in values]
         return by_group(list(map(type, values)), values, partial(self._convert, dtype))
 
     def _convert(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
-        if kind in (NoneType, Refused) or _are_typed(dtype, kind, values):
+        if kind in (NoneType, InvalidValue) or _are_typed(dtype, kind, values):
             return values
         if "<" in dtype:
-            return self._nested(dtype, values)
+            return self._read_nested(dtype, values)
         if simplify := _simplifier(dtype, kind):
-            return self._read(dtype, [_attempt(simplify, value, dtype) for value in values])
+            return self._read(dtype, [_try_convert(simplify, value, dtype) for value in values])
         if dtype == "time":
             return self._times.read(kind, values)
         return cast_values(self._column, values, dtype)
 
-    def _nested(self, dtype: DType, values: list[Any]) -> list[Any]:
+    def _read_nested(self, dtype: DType, values: list[Any]) -> list[Any]:
         is_map, inner = dtype.startswith("map<"), element_of(dtype)
-        containers = [_attempt(_map if is_map else _list, value, dtype) for value in values]
+        containers = [_try_convert(_map if is_map else _list, value, dtype) for value in values]
         items: list[Any] = []
         for container in containers:
-            if type(container) is not Refused:
+            if type(container) is not InvalidValue:
                 items += container.values() if is_map else container
         if inner == "float":  # embeddings may have flags among their numbers
             items = [float(item) if type(item) is bool else item for item in items]
@@ -109,11 +111,11 @@ class ColumnReader:
 
         def refill(container: Any) -> Any:
             elements = list(islice(converted, len(container)))
-            if Refused in map(type, elements):
-                return next(element for element in elements if type(element) is Refused)
+            if InvalidValue in map(type, elements):
+                return next(element for element in elements if type(element) is InvalidValue)
             return dict(zip(container, elements, strict=True)) if is_map else elements
 
-        return [each if type(each) is Refused else refill(each) for each in containers]
+        return [each if type(each) is InvalidValue else refill(each) for each in containers]
 
 
 def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
@@ -125,18 +127,22 @@ def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
     return (kind, dtype) in ((float, "float"), (bool, "bool"))
 
 
-def _unless_base64(value: Any) -> Any:
+def _reject_base64(value: Any) -> Any:
     # Very few decimals encode to digits only, and nearby values would stop the stream anyway.
     if isinstance(value, str) and _BASE64.fullmatch(value) and not value.isdecimal():
-        return Refused(f"{value!r} may be a decimal in base64, of unknown scale", _DECIMAL_HINT)
+        return InvalidValue(
+            f"{value!r} may be a decimal in base64, of unknown scale", _DECIMAL_HINT
+        )
     return value
 
 
-def _attempt(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any:
+def _try_convert(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any:
     try:
         return convert(value)
     except (ArithmeticError, KeyError, TypeError, ValueError):
-        return Refused(f"{value!r} is not {dtype}", "Correct the source's schema, or the producer.")
+        return InvalidValue(
+            f"{value!r} is not {dtype}", "Correct the source's schema, or the producer."
+        )
 
 
 def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
@@ -146,7 +152,9 @@ def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
     if dtype == "time":
         return None
     if kind is logical.ProtobufTimestamp or (issubclass(kind, logical.Ticks) and dtype == "str"):
-        return lambda _: Refused(f"expected {dtype}, got a time", "Declare the column as datetime.")
+        return lambda _: InvalidValue(
+            f"expected {dtype}, got a time", "Declare the column as datetime."
+        )
     if kind is logical.LocalText:
         return str
     return int if issubclass(kind, logical.Ticks | logical.Span) else None
@@ -171,10 +179,10 @@ def _record(value: Row) -> Any:
         return extended_json.unwrap(value)
     if isinstance(value["value"], bytes):  # Debezium's NUMERIC without a declared scale
         return scaled_decimal(value["value"], value["scale"])
-    return Refused(f"{value!r} may be a decimal in base64", _DECIMAL_HINT)
+    return InvalidValue(f"{value!r} may be a decimal in base64", _DECIMAL_HINT)
 
 
-def _whole(number: Decimal) -> int:
+def _decimal_to_int(number: Decimal) -> int:
     if not -(2**63) <= number < 2**63 or number != int(number):
         raise ValueError(number)
     return int(number)
@@ -183,7 +191,7 @@ def _whole(number: Decimal) -> int:
 def _exact_int(number: float) -> int | None:
     if abs(number) >= 2**53:  # it may have been rounded
         raise ValueError(number)
-    return None if isnan(number) else _whole(Decimal(number))
+    return None if isnan(number) else _decimal_to_int(Decimal(number))
 
 
 def _iso_text(ticks: logical.Ticks) -> str:
@@ -198,7 +206,7 @@ _FOR_TYPE: Mapping[tuple[type, DType], Callable[[Any], Any]] = {
     (int, "bool"): {0: False, 1: True}.__getitem__,  # MySQL's BOOLEAN
     (float, "int"): _exact_int,
     (Decimal, "float"): float,
-    (Decimal, "int"): _whole,
+    (Decimal, "int"): _decimal_to_int,
     (logical.Days, "str"): _iso_text,
     (logical.SecondsText, "float"): lambda text: float(text.removesuffix("s")),
     (logical.Long, "float"): float,

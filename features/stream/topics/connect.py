@@ -14,7 +14,13 @@ import orjson
 
 from tondo.features.reading.json_text import parse_json
 from tondo.features.stream.topics import logical
-from tondo.features.stream.topics.logical import Decoded, Encoding, Parse, Refused, scaled_decimal
+from tondo.features.stream.topics.logical import (
+    Decoded,
+    Encoding,
+    InvalidValue,
+    Parse,
+    scaled_decimal,
+)
 
 _Label = Callable[[Any], Any]
 _Schema = Mapping[str, Any]
@@ -95,7 +101,7 @@ def _fields(schema: _Schema) -> dict[str, _Schema]:
 def _compile(schema: _Schema) -> _Label | None:
     """The function that labels values of a schema; None if they need no label."""
     if label := LABELS.get(schema.get("name", "")):
-        return partial(_labelled, label)
+        return partial(_add_label, label)
     if schema.get("name") == _DECIMAL:
         return partial(_decimal, (schema.get("parameters") or {}).get("scale"))
     if schema.get("type") == "bytes":
@@ -105,10 +111,10 @@ def _compile(schema: _Schema) -> _Label | None:
     if schema.get("values") and (entry := _compile(schema["values"])):
         return lambda values: {key: _apply(entry, value) for key, value in dict(values).items()}
     labels = {name: inner for name, part in _fields(schema).items() if (inner := _compile(part))}
-    return partial(_record, labels) if labels else None
+    return partial(_label_record, labels) if labels else None
 
 
-def _labelled(label: type, value: Any) -> Any:
+def _add_label(label: type, value: Any) -> Any:
     """Wraps a value in its logical type, accepting numbers encoded as strings or floats."""
     is_number = re.fullmatch(r"-?\d+", value) if type(value) is str else type(value) is float
     return label(value) if is_number or issubclass(label, type(value)) else value
@@ -118,10 +124,10 @@ def _apply(label: _Label | None, value: Any) -> Any:
     try:
         return value if label is None or value is None else label(value)
     except (ArithmeticError, TypeError, ValueError):
-        return Refused(f"{value!r} does not match its schema")
+        return InvalidValue(f"{value!r} does not match its schema")
 
 
-def _record(labels: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
+def _label_record(labels: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
     for name, label in labels.items():
         if name in record:
             record[name] = _apply(label, record[name])

@@ -10,13 +10,13 @@ from typing import NamedTuple
 
 from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.stream.screen import PROBLEM, shortened
+from tondo.features.stream.screen import PROBLEM, truncate_reason
 from tondo.features.stream.topics.casting import by_group
-from tondo.features.stream.topics.changes import SNAPSHOT, Changes, Row, connector_of
+from tondo.features.stream.topics.changes import SNAPSHOT, ChangeUnpacker, Row, connector_of
 from tondo.features.stream.topics.columns import ColumnReader
 from tondo.features.stream.topics.decoding import Decode, Headers
 from tondo.features.stream.topics.keys import key_text
-from tondo.features.stream.topics.logical import Encoding, Micros, Refused
+from tondo.features.stream.topics.logical import Encoding, InvalidValue, Micros
 
 _METADATA = "kafka"
 _NO_TIME_HINT = "Check that event_time= names a field that every message has."
@@ -37,18 +37,18 @@ class Message(NamedTuple):
     headers: Headers = ()
 
 
-class Conversion:
+class MessageConverter:
     """Converts the messages of one source. No message affects the result of another."""
 
     def __init__(self, source: Source, decode: Decode) -> None:
         self._source = source
         self._decode = decode
-        self._changes = Changes(source)
+        self._changes = ChangeUnpacker(source)
         self._fields = source.given_columns
         self._reads_metadata = any(name.startswith(f"{_METADATA}.") for name in self._fields)
         self._readers: dict[Encoding | None, list[ColumnReader]] = {}
 
-    def knows_when(self, message: Message) -> bool:
+    def has_available_time(self, message: Message) -> bool:
         """Returns whether a historical message has a reliable availability time.
 
         This is either the broker's append time or the source's ``available_at`` column.
@@ -65,7 +65,7 @@ class Conversion:
         """
         self._decode.forget_failures()
         rows, tables, ends = list[Row](), list[Encoding | None](), list[int]()
-        problems: dict[int, Refused] = {}
+        problems: dict[int, InvalidValue] = {}
         for message in messages:
             images, table, problem = self._unpack(message)
             if problem:
@@ -74,13 +74,17 @@ class Conversion:
                 rows.append(self._with_metadata(row, message) if self._reads_metadata else row)
                 tables.append(table)
             ends.append(len(rows))
-        rows = by_group(tables, rows, self._typed)
+        rows = by_group(tables, rows, self._convert_records)
         for index, problem in problems.items():
             rows[index][PROBLEM] = _reason(problem.what, problem.hint)
         results = [rows[start:end] for start, end in zip([0, *ends], ends, strict=False)]
-        return list(map(_merge_misfit, results)) if any(PROBLEM in row for row in rows) else results
+        return (
+            list(map(_merge_invalid_rows, results))
+            if any(PROBLEM in row for row in rows)
+            else results
+        )
 
-    def _unpack(self, message: Message) -> tuple[list[Row], Encoding | None, Refused | None]:
+    def _unpack(self, message: Message) -> tuple[list[Row], Encoding | None, InvalidValue | None]:
         """The untyped rows, their encoding if they are from a relational table, and any problem."""
         if message.value is None:
             return [], None, None
@@ -102,7 +106,11 @@ class Conversion:
             raise
         except Exception as error:  # a producer can write arbitrary bytes
             what = f"the message cannot be read: {getattr(error, 'what', error)}"
-            return [{}], None, Refused(what, getattr(error, "hint", "") or "Check its producer.")
+            return (
+                [{}],
+                None,
+                InvalidValue(what, getattr(error, "hint", "") or "Check its producer."),
+            )
 
     def _with_metadata(self, row: Row, message: Message) -> Row:
         metadata: Row = {
@@ -123,7 +131,7 @@ class Conversion:
             return ()
         return key if isinstance(key, dict) else ()
 
-    def _typed(self, table: Encoding | None, records: list[Row]) -> list[Row]:
+    def _convert_records(self, table: Encoding | None, records: list[Row]) -> list[Row]:
         if table not in self._readers:
             self._readers[table] = [
                 ColumnReader(name, dtype, self._source.format, table)
@@ -133,7 +141,7 @@ class Conversion:
         rows = list(map(dict, map(zip, repeat(self._fields), zip(*columns, strict=True))))
         for name, values in zip(self._fields, columns, strict=True):
             kinds = set(map(type, values))
-            if Refused in kinds:
+            if InvalidValue in kinds:
                 _mark_refused(rows, name)
             if NoneType in kinds:
                 for row, record in zip(rows, records, strict=True):
@@ -159,12 +167,12 @@ def _has_field(record: Row, name: str) -> bool:
 
 def _mark_refused(rows: list[Row], name: str) -> None:
     for row in rows:
-        if type(value := row[name]) is Refused:
+        if type(value := row[name]) is InvalidValue:
             row[name] = None
             row.setdefault(PROBLEM, _reason(f"column {name!r}: {value.what}", value.hint))
 
 
-def _merge_misfit(rows: list[Row]) -> list[Row]:
+def _merge_invalid_rows(rows: list[Row]) -> list[Row]:
     """Collapses a message's rows into one if any is invalid, so no update is half applied."""
     for row in rows:
         if PROBLEM in row:
@@ -174,5 +182,5 @@ def _merge_misfit(rows: list[Row]) -> list[Row]:
 
 
 def _reason(what: str, hint: str) -> str:
-    what = shortened(what).encode(errors="replace").decode()
+    what = truncate_reason(what).encode(errors="replace").decode()
     return f"{what}. {hint}" if hint else what

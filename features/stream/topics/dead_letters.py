@@ -14,7 +14,7 @@ from tondo.features.offline.lake import Condition, Lake
 from tondo.features.stream import message_letters as columns
 from tondo.features.stream.message_letters import pack, unpack
 from tondo.features.stream.topics.conversion import Message
-from tondo.features.stream.topics.place import topic_place
+from tondo.features.stream.topics.place import parse_topic_url
 
 _PAGE = 2_000
 _LAST_TIME = 253_402_300_799_999_999
@@ -26,7 +26,7 @@ class DeadLetters:
     def __init__(self, source: Source, partition: int, lake: Lake) -> None:
         self._lake, self._table = lake, dead_letter_name(source)
         self._feed = f"{source.stream}/{partition}"
-        self._topic = topic_place(source.name, str(source.topic)).topic
+        self._topic = parse_topic_url(source.name, str(source.topic)).topic
 
     def describe(self, message: Message, number: int) -> dict[str, Any]:
         """The message's position and raw bytes, encoded for the log."""

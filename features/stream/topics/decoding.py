@@ -9,7 +9,7 @@ from tondo.features.errors import BadInput, Unavailable
 from tondo.features.stream.topics.connect import json_schema_parser, parse_message
 from tondo.features.stream.topics.logical import Decoded, Parse
 from tondo.features.stream.topics.registry import Registry, Schema
-from tondo.features.system.extras import how_to_install
+from tondo.features.system.extras import module_install_hint
 
 __all__ = ["Decode", "Headers", "Registry", "decoder"]
 
@@ -87,6 +87,6 @@ def _compile(schema: Schema) -> Parse:
 
         return protobuf_parser(schema.text, schema.references)
     except ImportError as error:
-        raise Unavailable(str(error), how_to_install("confluent_kafka")) from error
+        raise Unavailable(str(error), module_install_hint("confluent_kafka")) from error
     except Exception as error:  # each library has its own errors
         raise BadInput(f"the {schema.kind} schema is not supported: {error}") from error

@@ -20,19 +20,19 @@ from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import POSITIONS, PROBLEM
 from tondo.features.stream.topics import offsets
 from tondo.features.stream.topics.accounting import MOST_MISFITS, Accounting, Batch
-from tondo.features.stream.topics.conversion import Conversion, Message
+from tondo.features.stream.topics.conversion import Message, MessageConverter
 from tondo.features.stream.topics.dead_letters import mark_replayed
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.missing_fields import missing_alert, missing_counts
-from tondo.features.stream.topics.progress import Progress
+from tondo.features.stream.topics.progress import FeedProgress
 
-_MOST, _MOST_OF_HISTORY = 2_000, 100_000
-_WAIT_S, _LOOK_S = 0.5, 10.0
+_BATCH_SIZE, _HISTORY_BATCH_SIZE = 2_000, 100_000
+_WAIT_S, _CHECK_INTERVAL_S = 0.5, 10.0
 """How long to wait for messages, and how often to check an idle topic for changes."""
-_MOST_REASONS = 5
+_MAX_REASONS = 5
 
 
-class Reader(Protocol):
+class FeedReader(Protocol):
     """The part of the ``TopicReader`` interface that a feed uses."""
 
     def describe(self) -> tuple[str, int]: ...
@@ -59,17 +59,17 @@ class TopicFeed:
         self,
         log: EventLog,
         partition: int,
-        reader: Reader,
-        conversion: Conversion,
-        history: History,
+        reader: FeedReader,
+        conversion: MessageConverter,
+        history: TopicHistory,
     ) -> None:
         self._log: Any = log
         self._partition, self._source = partition, history.source
         self._reader, self._conversion, self._history = reader, conversion, history
         self._accounting = Accounting(conversion, history)
-        self._progress, self._log_end = Progress(), 0
+        self._progress, self._log_end = FeedProgress(), 0
         self._waiting: list[Message] = []
-        self._described, self._looked_at = ("", 0), 0.0
+        self._topic_info, self._checked_at = ("", 0), 0.0
         self._started_at: Mapping[int, int] = {}
         self._is_connected = False
 
@@ -86,7 +86,7 @@ class TopicFeed:
 
         Waits for a moment if there are none. Raises Stopped if an operator must intervene.
         """
-        with self._reconnecting_after_errors():
+        with self._reconnect_on_error():
             if not self._is_connected:
                 self._connect()
             if (first := self._progress.replay_from) is not None:
@@ -95,12 +95,12 @@ class TopicFeed:
                 else:
                     self._replay_from(first)
                 return 0
-            messages = self._reader.read(_MOST, _WAIT_S)
+            messages = self._reader.read(_BATCH_SIZE, _WAIT_S)
             if self._has_changed(is_idle=not messages):  # they may be from another topic
                 self._connect()
                 return 0
             if not self._progress.has_history:
-                if all(map(self._conversion.knows_when, messages)):
+                if all(map(self._conversion.has_available_time, messages)):
                     self._add_to_history(messages)
                     return 0
                 self._copy(self._waiting, {}, ends_history=True)
@@ -113,7 +113,7 @@ class TopicFeed:
 
         Returns how many were ``replayed``, how many are ``left``, and frequent ``reasons``.
         """
-        with self._reconnecting_after_errors():
+        with self._reconnect_on_error():
             self.settle()
             if not self._progress.has_history:
                 raise Unavailable("the topic's history is still being read", "Run `tondo status`.")
@@ -124,7 +124,7 @@ class TopicFeed:
         return {
             "replayed": self._progress.counts.replayed - before,
             "left": self._progress.counts.dead_letters,
-            "reasons": dict(reasons.most_common(_MOST_REASONS)),
+            "reasons": dict(reasons.most_common(_MAX_REASONS)),
         }
 
     def resume(self, start: str = "", *, dry_run: bool = False) -> list[str]:
@@ -134,7 +134,7 @@ class TopicFeed:
         """
         self._is_connected = False
         progress, ends = self._inspect()
-        topic = self._described[0]
+        topic = self._topic_info[0]
         if not start:
             offsets.require_continuity(self._source, progress, topic)
         actions = offsets.move(self._source, progress, topic, ends, start)
@@ -186,7 +186,7 @@ class TopicFeed:
             self._log.close()
 
     @contextmanager
-    def _reconnecting_after_errors(self) -> Iterator[None]:
+    def _reconnect_on_error(self) -> Iterator[None]:
         try:
             yield
         except BaseException:
@@ -196,7 +196,7 @@ class TopicFeed:
     def _add_to_history(self, messages: Sequence[Message]) -> None:
         self._waiting += messages
         is_at_end = self._reader.is_at_end()
-        if is_at_end or len(self._waiting) >= _MOST_OF_HISTORY:
+        if is_at_end or len(self._waiting) >= _HISTORY_BATCH_SIZE:
             self._copy(self._waiting, self._reader.reached(), ends_history=is_at_end)
 
     def _copy(
@@ -247,7 +247,7 @@ class TopicFeed:
             self._save(progress, batch)
         return reasons
 
-    def _save(self, progress: Progress, batch: Batch | None = None) -> None:
+    def _save(self, progress: FeedProgress, batch: Batch | None = None) -> None:
         if progress == self._progress:
             return
         batch = batch or Batch()
@@ -263,10 +263,10 @@ class TopicFeed:
     def _has_changed(self, *, is_idle: bool) -> bool:
         """Returns whether the topic was recreated or its partition count changed."""
         now = time.monotonic()
-        if is_idle and now < self._looked_at + _LOOK_S:
+        if is_idle and now < self._checked_at + _CHECK_INTERVAL_S:
             return False
-        self._looked_at = now
-        return self._reader.describe() != self._described
+        self._checked_at = now
+        return self._reader.describe() != self._topic_info
 
     def _connect(self) -> None:
         progress, ends = self._inspect()
@@ -275,7 +275,7 @@ class TopicFeed:
             marked = self._history.progress()
             if not marked.has_history or marked.topic != progress.topic:
                 self._history.add([], [], progress)  # the source has another table or topic
-        offsets.require_continuity(self._source, progress, self._described[0])
+        offsets.require_continuity(self._source, progress, self._topic_info[0])
         starts = progress.positions
         for partition, cursor in progress.cursors.items():
             if cursor.last and cursor.last[0] >= ends[partition][0]:
@@ -283,11 +283,11 @@ class TopicFeed:
         self._reader.go_to(starts)
         self._waiting, self._started_at, self._is_connected = [], progress.positions, True
 
-    def _inspect(self) -> tuple[Progress, offsets.Ends]:
+    def _inspect(self) -> tuple[FeedProgress, offsets.Ends]:
         """Returns the stored progress, reconciled with the topic, and the topic's offset ranges."""
         self._load()
-        self._described, self._looked_at = self._reader.describe(), time.monotonic()
-        topic, partitions = self._described
+        self._topic_info, self._checked_at = self._reader.describe(), time.monotonic()
+        topic, partitions = self._topic_info
         assigned = range(self._partition, partitions, self._log.partitions)
         ends = {partition: self._reader.ends(partition) for partition in assigned}
         progress = deepcopy(self._progress)
@@ -303,5 +303,5 @@ class TopicFeed:
         self._log.append(self._partition, [])  # settles earlier appends
         end = self._log.end(self._partition)
         stored = self._log.read(self._partition, end - 1, 1)[0].row.get(POSITIONS) if end else None
-        self._progress = Progress.from_data(stored) if stored else self._history.progress()
+        self._progress = FeedProgress.from_data(stored) if stored else self._history.progress()
         self._log_end = end

@@ -15,19 +15,19 @@ from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.durations import DAY
 from tondo.features.errors import Unavailable
 from tondo.features.offline.ingest import store_dead_letters
-from tondo.features.offline.lake import MARK, OFFSET, PARTITION, Lake, source_table
+from tondo.features.offline.lake import MARK_PREFIX, OFFSET, PARTITION, Lake, source_table
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import letter_table
-from tondo.features.stream.screen import Screen
+from tondo.features.stream.screen import EventClassifier
 from tondo.features.stream.topics.dead_letters import DeadLetters
-from tondo.features.stream.topics.progress import Progress
+from tondo.features.stream.topics.progress import FeedProgress
 from tondo.features.system.clock import Clock
 
 _PAUSE_S = 0.2
-_ANY_MARK = re.compile(rf"{re.escape(MARK)}(.+)\.\d+\.topic")
+_ANY_MARK = re.compile(rf"{re.escape(MARK_PREFIX)}(.+)\.\d+\.topic")
 
 
-class History:
+class TopicHistory:
     """Adds the messages of one partition's feed to the lake, each once.
 
     ``tolerance`` is how far in the future an event may claim to become known, in µs.
@@ -37,13 +37,13 @@ class History:
         self, source: Source, partition: int, lake: Lake, clock: Clock, tolerance: int = DAY
     ) -> None:
         self.source, self.clock, self._lake = source, clock, lake
-        self.screen = Screen(source, partition, tolerance=tolerance, quarantined={})
+        self.screen = EventClassifier(source, partition, tolerance=tolerance, quarantined={})
         self.letters = DeadLetters(source, partition, lake)
-        self._mark = mark_of(source, partition)
+        self._mark = history_mark(source, partition)
 
-    def progress(self) -> Progress:
+    def progress(self) -> FeedProgress:
         """The stored progress, with the dead letters that an interrupted ``add`` has left."""
-        progress = progress_in(self._lake, self.source, self._mark)
+        progress = read_progress(self._lake, self.source, self._mark)
         if progress.has_history or not progress.topic:
             return progress
         counts = progress.counts
@@ -66,13 +66,15 @@ class History:
         for mark, text in marks.items():
             match = _ANY_MARK.fullmatch(mark)
             if match and match[1] != self.source.stream:
-                progress = Progress.from_data(orjson.loads(text))
+                progress = FeedProgress.from_data(orjson.loads(text))
                 if progress.topic == topic:
                     landed = int(marks.get(mark.removesuffix(".topic"), 0))
                     copies[match[1]] += progress.counts.events + landed
         return dict(copies)
 
-    def add(self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: Progress) -> None:
+    def add(
+        self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: FeedProgress
+    ) -> None:
         """Adds the rows of messages with these times, together with the progress after them."""
         mark = orjson.dumps(to.to_data())
         self._lake.create(source_table(self.source))
@@ -101,10 +103,10 @@ def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
 
     Raises Unavailable if there is no progress for ``timeout_s`` seconds.
     """
-    marks = [mark_of(source, p) for p in range(source.partitions if source.topic else 0)]
-    previous, deadline = list[Progress](), time.monotonic() + timeout_s
+    marks = [history_mark(source, p) for p in range(source.partitions if source.topic else 0)]
+    previous, deadline = list[FeedProgress](), time.monotonic() + timeout_s
     while True:
-        current = [progress_in(lake, source, mark) for mark in marks]
+        current = [read_progress(lake, source, mark) for mark in marks]
         if all(progress.has_history for progress in current):
             return
         if current != previous:
@@ -115,16 +117,16 @@ def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
         time.sleep(_PAUSE_S)
 
 
-def mark_of(source: Source, partition: int) -> str:
+def history_mark(source: Source, partition: int) -> str:
     """Returns the table summary key that stores a partition's backfill progress."""
-    return f"{MARK}{source.stream}.{partition}.topic"
+    return f"{MARK_PREFIX}{source.stream}.{partition}.topic"
 
 
-def progress_in(lake: Lake, source: Source, mark: str) -> Progress:
+def read_progress(lake: Lake, source: Source, mark: str) -> FeedProgress:
     """Loads the progress stored under a mark, or empty progress if there is none."""
     if source.table not in lake.tables():
-        return Progress()
+        return FeedProgress()
     stored = lake.describe(source.table).summary.get(mark)
     if stored is None:
-        return Progress()
-    return Progress.from_data(orjson.loads(stored))
+        return FeedProgress()
+    return FeedProgress.from_data(orjson.loads(stored))

@@ -12,17 +12,17 @@ from tondo.features.errors import Unavailable
 from tondo.features.reading.format import Format
 from tondo.features.stream.topics.columns import ColumnReader
 from tondo.features.stream.topics.decoding import Decode, Headers
-from tondo.features.stream.topics.logical import Long, Refused
+from tondo.features.stream.topics.logical import InvalidValue, Long
 
 _HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
 _AS_TEXT = ColumnReader("key", "str", Format(), None)
-_BINARY = Refused(
+_BINARY = InvalidValue(
     "the key is neither UTF-8 text nor written with a known schema",
     "Check stream.registry_url, or read a field of the value instead.",
 )
 
 
-def key_text(decode: Decode, key: bytes, headers: Headers) -> str | Refused | None:
+def key_text(decode: Decode, key: bytes, headers: Headers) -> str | InvalidValue | None:
     """Returns a message key as a string.
 
     A plain key is decoded as UTF-8. A key with a schema becomes its only field's value, or JSON if
@@ -42,8 +42,8 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | Refused | No
         return _BINARY
     fields = value if type(value) is dict else {"": value}
     parts = {name: _part(part) for name, part in fields.items()}
-    if refusals := [part for part in parts.values() if type(part) is Refused]:
-        return Refused(refusals[0].what, "Read a field of the value instead.")
+    if refusals := [part for part in parts.values() if type(part) is InvalidValue]:
+        return InvalidValue(refusals[0].what, "Read a field of the value instead.")
     key_value = parts.popitem()[1] if len(parts) == 1 else parts
     return (
         key_value

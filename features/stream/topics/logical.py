@@ -30,7 +30,7 @@ Parse = Callable[[bytes], Decoded]
 
 
 @dataclass(frozen=True, slots=True)
-class Refused:
+class InvalidValue:
     """A placeholder for an invalid value, with the error message and a hint."""
 
     what: str

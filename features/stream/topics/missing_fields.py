@@ -9,14 +9,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from tondo.features.definitions.sources import Source
-from tondo.features.stream.topics.progress import Progress
+from tondo.features.stream.topics.progress import FeedProgress
 
-_LONGEST_RUN = 100
+_ALERT_THRESHOLD = 100
 
 
-def count_missing(source: Source, events: Sequence[Mapping[str, Any]], progress: Progress) -> None:
+def count_missing(
+    source: Source, events: Sequence[Mapping[str, Any]], progress: FeedProgress
+) -> None:
     """Adds events, in the order of their arrival, to the counts in ``progress``."""
-    for name in _required(source) if events else ():
+    for name in _required_fields(source) if events else ():
         has_field = [name in event for event in reversed(events)]
         if count := has_field.count(False):
             progress.missing[name] = progress.missing.get(name, 0) + count
@@ -25,21 +27,27 @@ def count_missing(source: Source, events: Sequence[Mapping[str, Any]], progress:
             progress.missing_runs[name] = run
 
 
-def missing_counts(source: Source, progress: Progress) -> dict[str, int]:
+def missing_counts(source: Source, progress: FeedProgress) -> dict[str, int]:
     """Returns the number of events that lacked each required field."""
-    return {name: progress.missing[name] for name in _required(source) if name in progress.missing}
+    return {
+        name: progress.missing[name]
+        for name in _required_fields(source)
+        if name in progress.missing
+    }
 
 
-def missing_alert(source: Source, progress: Progress) -> str:
+def missing_alert(source: Source, progress: FeedProgress) -> str:
     """The alert for fields that no recent event has; empty if there is none."""
-    names = [n for n in _required(source) if progress.missing_runs.get(n, 0) >= _LONGEST_RUN]
+    names = [
+        n for n in _required_fields(source) if progress.missing_runs.get(n, 0) >= _ALERT_THRESHOLD
+    ]
     if not names:
         return ""
     return (
-        f"the last {_LONGEST_RUN} events are missing {', '.join(names)}, so null is stored. "
+        f"the last {_ALERT_THRESHOLD} events are missing {', '.join(names)}, so null is stored. "
         f"Correct the source or the producer. If this is expected, declare optional={names}."
     )
 
 
-def _required(source: Source) -> list[str]:
+def _required_fields(source: Source) -> list[str]:
     return [name for name in source.given_columns if name not in (source.optional or ())]

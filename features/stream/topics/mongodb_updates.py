@@ -12,7 +12,7 @@ from typing import Any
 from tondo.features.reading.json_text import parse_json
 
 
-def updated(before: dict[str, Any], description: Mapping[str, Any]) -> dict[str, Any]:
+def apply_update(before: dict[str, Any], description: Mapping[str, Any]) -> dict[str, Any]:
     """Applies an update to a copy of a document. A mismatch raises an error such as TypeError."""
     document = deepcopy(before)
     for array in description.get("truncatedArrays") or ():

@@ -9,7 +9,7 @@ from zlib import crc32
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
 from tondo.features.stream.topics.conversion import Message
-from tondo.features.stream.topics.progress import Cursor, Progress
+from tondo.features.stream.topics.progress import Cursor, FeedProgress
 
 EARLIEST, LATEST = "earliest", "latest"
 Ends = Mapping[int, tuple[int, int]]
@@ -25,7 +25,7 @@ def signature(message: Message) -> list[int]:
     return [message.offset, crc32(message.value or b"", crc32(b"%d" % message.time + message.key))]
 
 
-def compare(progress: Progress, ends: Ends) -> None:
+def compare(progress: FeedProgress, ends: Ends) -> None:
     """Adds new partitions, and records messages that were removed or offsets that went back."""
     for partition, (first, end) in ends.items():
         is_added = 0 < progress.partitions <= partition
@@ -43,7 +43,7 @@ def compare(progress: Progress, ends: Ends) -> None:
             _skip_to(first, cursor, progress)
 
 
-def compare_copies(source: Source, progress: Progress, copies: dict[str, int]) -> None:
+def compare_copies(source: Source, progress: FeedProgress, copies: dict[str, int]) -> None:
     """Records another stream that has added the topic's messages to the table in the meantime."""
     previous = progress.other_copies
     if previous is None:  # an earlier release did not record them
@@ -55,7 +55,7 @@ def compare_copies(source: Source, progress: Progress, copies: dict[str, int]) -
     progress.other_copies = copies
 
 
-def require_continuity(source: Source, progress: Progress, topic: str) -> None:
+def require_continuity(source: Source, progress: FeedProgress, topic: str) -> None:
     """Raises Stopped if the stored positions no longer mean the same messages."""
     command = f"tondo features resume {source.name} --from"
     if progress.copied_by:
@@ -84,13 +84,13 @@ def require_continuity(source: Source, progress: Progress, topic: str) -> None:
         )
 
 
-def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str) -> list[str]:
+def move(source: Source, progress: FeedProgress, topic: str, ends: Ends, start: str) -> list[str]:
     """Resets invalid positions to ``start`` and returns a description of each change.
 
     Raises BadInput if ``start`` is out of range or would miscount messages.
     """
     explicit_offsets, is_new = (
-        named_offsets(start),
+        parse_offsets(start),
         progress.topic != topic or bool(progress.copied_by),
     )
     old_positions, is_takeover = progress.positions, bool(progress.copied_by)
@@ -123,7 +123,7 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
     return moves or (["switched to the new topic"] if is_new else [])
 
 
-def _switch_topic(progress: Progress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
+def _switch_topic(progress: FeedProgress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
     """Resets the progress to the start of a new topic, and records any lost messages."""
     lost = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
     if lost and progress.topic != topic:
@@ -134,7 +134,7 @@ def _switch_topic(progress: Progress, topic: str, ends: Ends, *, is_all_new: boo
     compare(progress, ends)
 
 
-def named_offsets(start: str) -> dict[int, int]:
+def parse_offsets(start: str) -> dict[int, int]:
     """Parses a string such as ``0:120,1:95`` into offsets by partition. Raises BadInput."""
     if start in ("", EARLIEST, LATEST):
         return {}
@@ -148,7 +148,7 @@ def named_offsets(start: str) -> dict[int, int]:
     return offsets
 
 
-def _skip_to(offset: int, cursor: Cursor, progress: Progress) -> None:
+def _skip_to(offset: int, cursor: Cursor, progress: FeedProgress) -> None:
     counted = sum(cursor.next <= each < offset for each in cursor.set_aside)
     progress.counts.unread += max(0, offset - cursor.next) - counted
     cursor.next = offset

@@ -8,10 +8,10 @@ from typing import NamedTuple
 from tondo.features.errors import DefinitionError
 
 SCHEME = "kafka://"
-_FORM = re.compile(r"kafka://(?P<servers>[\w.:,\[\]-]+)/(?P<topic>[\w.-]{1,249})")
+_URL_PATTERN = re.compile(r"kafka://(?P<servers>[\w.:,\[\]-]+)/(?P<topic>[\w.-]{1,249})")
 
 
-class TopicPlace(NamedTuple):
+class TopicAddress(NamedTuple):
     """The brokers, separated by commas, and the name of the topic."""
 
     servers: str
@@ -20,16 +20,16 @@ class TopicPlace(NamedTuple):
 
 def addresses(url: str) -> set[str]:
     """Returns one URL for each of the topic's brokers."""
-    servers, topic = topic_place("", url)
+    servers, topic = parse_topic_url("", url)
     return {f"{SCHEME}{server}/{topic}" for server in servers.split(",")}
 
 
-def topic_place(source: str, url: str) -> TopicPlace:
+def parse_topic_url(source: str, url: str) -> TopicAddress:
     """Splits a URL into brokers and topic. Raises DefinitionError if the URL is invalid."""
-    match = _FORM.fullmatch(url)
+    match = _URL_PATTERN.fullmatch(url)
     if match is None:
         raise DefinitionError(
             f"source {source!r}: {url!r} is not a valid topic URL",
             "Use the form kafka://broker:9092/topic.",
         )
-    return TopicPlace(match["servers"], match["topic"])
+    return TopicAddress(match["servers"], match["topic"])

@@ -15,7 +15,7 @@ _FORMAT = 2
 
 
 @dataclass(slots=True)
-class Counts:
+class MessageCounts:
     """Message counts: ``messages`` is the sum of events, tombstones and dead letters.
 
     ``replayed`` messages were dead letters before. ``unread`` counts the offsets that retention
@@ -63,14 +63,14 @@ class Cursor:
 
 
 @dataclass(slots=True)
-class Progress:
+class FeedProgress:
     """The state of a feed. ``topic`` is the topic's id; empty before the first connection."""
 
     topic: str = ""
     cursors: dict[int, Cursor] = field(default_factory=dict)
     has_history: bool = False
     """Whether the messages from before the first connection are in the lake."""
-    counts: Counts = field(default_factory=Counts)
+    counts: MessageCounts = field(default_factory=MessageCounts)
     notices: dict[str, str] = field(default_factory=dict)
     """Unacknowledged warnings about lost or repeated messages, by kind."""
     replayed: str = ""
@@ -100,7 +100,7 @@ class Progress:
         return {**data, "cursors": cursors, "format": _FORMAT}
 
     @classmethod
-    def from_data(cls, data: Mapping[str, Any]) -> Progress:
+    def from_data(cls, data: Mapping[str, Any]) -> FeedProgress:
         """Parses stored progress. Raises DamagedData if its format is from a newer release."""
         fields = dict(data)
         version = fields.pop("format", 1)
@@ -110,5 +110,5 @@ class Progress:
         if version != _FORMAT:
             raise DamagedData(f"the topic position has unknown format {version}", "Upgrade Tondo.")
         fields["cursors"] = {int(name): Cursor(**each) for name, each in data["cursors"].items()}
-        fields["counts"] = Counts(**data["counts"])
+        fields["counts"] = MessageCounts(**data["counts"])
         return cls(**fields)

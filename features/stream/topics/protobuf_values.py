@@ -16,18 +16,18 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from tondo.features.stream.topics.logical import (
     Composite,
     Days,
+    InvalidValue,
     LocalNanos,
     Long,
     Nanos,
     ProtobufTimestamp,
-    Refused,
     SecondsText,
     scaled_decimal,
 )
 
 Read = Callable[[Any], Any]
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  a local time
-_NULL_OR_ZERO = Refused(
+_NULL_OR_ZERO = InvalidValue(
     "this Protobuf schema cannot tell NULL from 0, false or an empty string",
     "Set value.converter.optional.for.nullables=true.",
 )
@@ -61,12 +61,12 @@ def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
     if name == "google.protobuf.Timestamp":
         return lambda message: ProtobufTimestamp(message.seconds * 10**9 + message.nanos)
     if name == "google.protobuf.Duration":
-        return partial(_attempt, lambda message: SecondsText(_as_json(message)))
+        return partial(_try_convert, lambda message: SecondsText(_as_json(message)))
     if descriptor.file.name == "google/protobuf/wrappers.proto":
-        read_value = _single(descriptor.fields[0], readers)
+        read_value = _value_reader(descriptor.fields[0], readers)
         return lambda message: read_value(message.value)
     if name.startswith("google.protobuf."):
-        return partial(_attempt, _as_json)
+        return partial(_try_convert, _as_json)
     plan: list[tuple[str, bool, Read]] = []
     combine = _COMPOSITES.get(name)
 
@@ -77,21 +77,22 @@ def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
         }
         for unknown in UnknownFieldSet(message):  # the parser skips values of another type
             if field := descriptor.fields_by_number.get(unknown.field_number):
-                fields[field.name] = Refused("the value does not match its schema")
-        return Composite(fields, _attempt(combine, message)) if combine else fields
+                fields[field.name] = InvalidValue("the value does not match its schema")
+        return Composite(fields, _try_convert(combine, message)) if combine else fields
 
     readers[name] = read  # before its fields, because a type may contain itself
     plan += [
-        (field.name, field.has_presence, _field(field, readers)) for field in descriptor.fields
+        (field.name, field.has_presence, _field_reader(field, readers))
+        for field in descriptor.fields
     ]
     return read
 
 
-def _field(field: Any, readers: dict[str, Read]) -> Read:
+def _field_reader(field: Any, readers: dict[str, Read]) -> Read:
     if field.message_type and field.message_type.GetOptions().map_entry:
-        entry = _single(field.message_type.fields_by_name["value"], readers)
+        entry = _value_reader(field.message_type.fields_by_name["value"], readers)
         return lambda entries: {_key(key): entry(entries[key]) for key in entries}
-    read = _single(field, readers)
+    read = _value_reader(field, readers)
     # Older versions of the library only have the label, and newer ones only is_repeated.
     is_repeated = (
         field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
@@ -99,7 +100,7 @@ def _field(field: Any, readers: dict[str, Read]) -> Read:
     return (lambda values: list(map(read, values))) if is_repeated else read
 
 
-def _single(field: Any, readers: dict[str, Read]) -> Read:
+def _value_reader(field: Any, readers: dict[str, Read]) -> Read:
     if field.message_type:
         return _message(field.message_type, readers)
     if field.enum_type:
@@ -121,11 +122,11 @@ def _key(key: Any) -> str:
     return key if isinstance(key, str) else str(key).lower()
 
 
-def _attempt(convert: Read, message: Any) -> Any:
+def _try_convert(convert: Read, message: Any) -> Any:
     try:
         return convert(message)
     except (ArithmeticError, KeyError, TypeError, ValueError, json_format.Error) as error:
-        return Refused(f"invalid {message.DESCRIPTOR.full_name}: {error}")
+        return InvalidValue(f"invalid {message.DESCRIPTOR.full_name}: {error}")
 
 
 def _as_json(message: Any) -> Any:

@@ -18,11 +18,15 @@ from confluent_kafka.admin import AdminClient
 
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import NotFound, Unavailable
-from tondo.features.stream.kafka.connection import Connection, answering, unavailable
+from tondo.features.stream.kafka.connection import (
+    KafkaConnection,
+    translate_kafka_errors,
+    unavailable,
+)
 from tondo.features.stream.topics.conversion import Message
 
 
-class Topic(NamedTuple):
+class TopicInfo(NamedTuple):
     """A topic's partition count and its id, which changes if the topic is recreated."""
 
     id: str
@@ -38,7 +42,7 @@ class TopicReader:
     All methods raise Unavailable if the brokers do not respond.
     """
 
-    def __init__(self, connection: Connection, topic: str, group: str) -> None:
+    def __init__(self, connection: KafkaConnection, topic: str, group: str) -> None:
         self._connection, self._topic = connection, topic
         self._assigned, self._reached = set[int](), dict[int, int]()
         self._has_read, self._was_disconnected, self._may_commit = False, False, True
@@ -56,7 +60,7 @@ class TopicReader:
             | {"error_cb": self._on_error}
         )
 
-    def describe(self) -> Topic:
+    def describe(self) -> TopicInfo:
         """Fetches the topic's metadata. Raises NotFound if the topic does not exist."""
         seconds = self._connection.deadline().left
         if self._admin is None:
@@ -75,11 +79,11 @@ class TopicReader:
                 hint = "Allow stream.kafka_user to describe and read the topic."
                 raise Unavailable(f"access to the topic {self._topic} is denied", hint) from None
             raise unavailable(self._topic, error.args[0].str()) from error
-        return Topic(str(description.topic_id), len(description.partitions))
+        return TopicInfo(str(description.topic_id), len(description.partitions))
 
     def ends(self, partition: int) -> tuple[int, int]:
         """A partition's first offset, and the one after its last."""
-        with answering(self._topic):
+        with translate_kafka_errors(self._topic):
             seconds = self._connection.deadline().left
             ends = self._consumer.get_watermark_offsets(
                 TopicPartition(self._topic, partition), seconds
@@ -90,14 +94,14 @@ class TopicReader:
 
     def go_to(self, positions: Mapping[int, int]) -> None:
         """Assigns these partitions and seeks to the given offsets."""
-        with answering(self._topic):
+        with translate_kafka_errors(self._topic):
             self._consumer.assign([TopicPartition(self._topic, *e) for e in positions.items()])
         self._assigned, self._reached = set(positions), {}
         self._has_read = self._was_disconnected = False
 
     def read(self, limit: int, seconds: float) -> list[Message]:
         """Returns up to ``limit`` messages, waiting at most ``seconds``."""
-        with answering(self._topic):
+        with translate_kafka_errors(self._topic):
             consumed = self._consumer.consume(limit, seconds)
         if self._was_disconnected:  # the brokers may come back with other messages
             raise unavailable(self._topic, "all connections were lost")

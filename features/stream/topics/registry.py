@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.system.extras import how_to_install
+from tondo.features.system.extras import module_install_hint
 
 _NOT_FOUND = (40401, 40402, 40403)
 """The registry's error codes for an unknown subject, version and schema."""
@@ -39,7 +39,7 @@ class Registry:
         try:
             return self._fetch(schema_id)
         except Exception as error:  # the client passes on whatever its HTTP library raises
-            if self._is_final(error):
+            if self._is_not_found(error):
                 raise BadInput(
                     f"schema {schema_id} or one of its references was not found in the registry",
                     "Check that the producer uses the registry in stream.registry_url.",
@@ -80,7 +80,7 @@ class Registry:
                 self._collect(version.schema, form, references)
                 references[reference.name] = version.schema.schema_str
 
-    def _is_final(self, error: Exception) -> bool:
+    def _is_not_found(self, error: Exception) -> bool:
         code = getattr(error, "error_code", None)
         if code != 404:
             return code in _NOT_FOUND
@@ -93,7 +93,7 @@ class Registry:
 
 def _hint(error: Exception) -> str:
     if isinstance(error, ImportError):
-        return how_to_install("confluent_kafka")
+        return module_install_hint("confluent_kafka")
     if getattr(error, "http_status_code", None) in (401, 403):
         return "Check stream.registry_user and stream.registry_password_file."
     return "Check stream.registry_url, and that the registry is running."

@@ -18,10 +18,10 @@ from tondo.features.stream.topics.casting import by_group, cast_values
 from tondo.features.stream.topics.logical import (
     ConnectTimestamp,
     Encoding,
+    InvalidValue,
     Local,
     LocalText,
     ProtobufTimestamp,
-    Refused,
     Span,
     Ticks,
 )
@@ -32,15 +32,17 @@ _SIZES = sorted({0, _LAST_SERIAL, *_UNIT_LIMITS, *(10**digits for digits in rang
 """The sizes at which the meaning of a number may change."""
 _YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in (1, 10**3, 10**6)]
 """The year 9999 in s, ms and µs. In the next smaller unit, these numbers are in January 1978."""
-_FOREVER = Refused("the number may be a time in 1978 or in 9999", "Set the unit with times=.")
+_AMBIGUOUS_YEAR = InvalidValue(
+    "the number may be a time in 1978 or in 9999", "Set the unit with times=."
+)
 _EARLY_1970 = range(-_LATEST * 1_000, _LATEST * 1_000)
 """The range that results from misreading day counts, or from assuming too small a unit."""
-_MOST_DAYS = 100_000
+_MAX_DAYS = 100_000
 _DAYS_HINT = (
     "If it is a Kafka Connect date, set value.converter.schemas.enable=true. Otherwise "
     "send ISO 8601, or set the unit with times=."
 )
-_OUT_OF_RANGE = Refused("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
+_OUT_OF_RANGE = InvalidValue("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
 
 
 class TimeColumn:
@@ -52,11 +54,11 @@ class TimeColumn:
         self._local = replace(column, format=replace(column.format, times=self._zone))
 
     def read(self, kind: type, values: list[Any]) -> list[Any]:
-        """UTC µs or ``Refused`` for each of the values, which all have the type ``kind``."""
+        """UTC µs or ``InvalidValue`` for each of the values, which all have the type ``kind``."""
         if issubclass(kind, Ticks):
             return self._ticks(kind, values)
         if kind is Span:
-            refusal = Refused(
+            refusal = InvalidValue(
                 "the value is a duration or a time of day", "Declare the column as int."
             )
             return [refusal] * len(values)
@@ -66,7 +68,7 @@ class TimeColumn:
             return self._numbers(values)
         if kind is str and any(map(_NUMBER.fullmatch, values)):
             values = list(map(self._as_number, values))
-            return by_group(list(map(type, values)), values, self._parsed)
+            return by_group(list(map(type, values)), values, self._parse_group)
         return cast_values(self._column, values, "time")
 
     def _ticks(self, kind: type[Ticks], values: list[Any]) -> list[Any]:
@@ -88,31 +90,33 @@ class TimeColumn:
             return text
         return float(text.replace(",", ".")) if "." in text or "," in text else int(text)
 
-    def _parsed(self, kind: type, values: list[Any]) -> list[Any]:
+    def _parse_group(self, kind: type, values: list[Any]) -> list[Any]:
         return cast_values(self._column, values, "time") if kind is str else self._guess(values)
 
     def _numbers(self, numbers: list[Any]) -> list[Any]:
         pairs = zip(numbers, self._guess(numbers), strict=True)
         if self._table is not None and (hint := self._table.settings):
-            return [self._of_database(number, time, hint) for number, time in pairs]
-        return [self._of_small(n, time) if abs(n) < _MOST_DAYS else time for n, time in pairs]
+            return [self._check_database_time(number, time, hint) for number, time in pairs]
+        return [
+            self._check_small_number(n, time) if abs(n) < _MAX_DAYS else time for n, time in pairs
+        ]
 
-    def _of_database(self, number: float, time: Any, hint: str) -> Any:
+    def _check_database_time(self, number: float, time: Any, hint: str) -> Any:
         """Returns the inferred time for an untyped database number, unless it is ambiguous."""
         is_stamp = self._column.format.dates in ORDERS and len(str(number)) in (8, 14)
         if self._zone != "UTC" and not is_stamp:
-            return Refused(f"{number} may be a local time or UTC", hint)
+            return InvalidValue(f"{number} may be a local time or UTC", hint)
         is_early = type(time) is int and time in _EARLY_1970
-        if type(time) is Refused or is_early or abs(number) <= _LAST_SERIAL:
-            return Refused(f"{number} may be days, milliseconds or microseconds", hint)
+        if type(time) is InvalidValue or is_early or abs(number) <= _LAST_SERIAL:
+            return InvalidValue(f"{number} may be days, milliseconds or microseconds", hint)
         return time
 
-    def _of_small(self, number: float, time: Any) -> Any:
+    def _check_small_number(self, number: float, time: Any) -> Any:
         """Returns the inferred time, unless the number may be a count of days since 1970."""
         format = self._column.format
-        if type(time) is not Refused and (format.unit or format.dates not in ORDERS):
+        if type(time) is not InvalidValue and (format.unit or format.dates not in ORDERS):
             return time
-        return Refused(f"{number} may be days since 1970", _DAYS_HINT)
+        return InvalidValue(f"{number} may be days since 1970", _DAYS_HINT)
 
     def _guess(self, numbers: list[Any]) -> list[Any]:
         column, arrow = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
@@ -125,7 +129,7 @@ class TimeColumn:
         )
         for start, stop in () if column.format.unit else _YEAR_9999:
             for index in np.flatnonzero((array >= start) & (array < stop)):
-                times[index] = _FOREVER
+                times[index] = _AMBIGUOUS_YEAR
         return times
 
     def _forms(self, array: npt.NDArray[Any]) -> list[int]:

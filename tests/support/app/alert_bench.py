@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.service.alerting import Alerting
-from tondo.app.alerts.service.book import AlertBook, Noted
+from tondo.app.alerts.service.book import AlertStore, StoredAlert
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.features.durations import DAY
@@ -18,7 +18,7 @@ class AlertBench(ControlBench):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self.clock.moment = 100 * DAY
-        self.book = AlertBook(self.platform.home.alerts)
+        self.book = AlertStore(self.platform.home.alerts)
         self.restart()
 
     def restart(self, downtime: int = 0) -> None:
@@ -35,13 +35,13 @@ class AlertBench(ControlBench):
         """Creates the resource of the family."""
         self.put("ModelFamily", FAMILY, service="s")
 
-    def tick(self, after: int = 0) -> dict[str, Noted]:
+    def tick(self, after: int = 0) -> dict[str, StoredAlert]:
         """Lets some time (µs) pass, runs a round, and returns the open alerts by kind."""
         self.clock.moment += after
         self.plane.step()
         self.alerting()
         return {alert.kind: alert for alert in self.recorded() if alert.ended is None}
 
-    def recorded(self) -> list[Noted]:
+    def recorded(self) -> list[StoredAlert]:
         """All alerts, the latest first."""
         return self.book.read(self.clock.moment)[0]

@@ -9,9 +9,15 @@ import pytest
 
 from tests.support.app.console_world import observe
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, Candidate, Progress, status_of
+from tondo.app.catalog.deployment_status import (
+    CANARY,
+    INCONCLUSIVE,
+    Candidate,
+    RolloutProgress,
+    status_of,
+)
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.run_status import FAILED, record, run_status
+from tondo.app.catalog.run_status import FAILED, run_status, save_run
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.training.gallery import Metric, ModelVersion
 
@@ -68,11 +74,11 @@ def platform(tondo: Any, shop: Path) -> Platform:
         catalog.write([Put(make("Deployment", "night", spec, **about), 0)], "ann", HOSTILE)
         course = {"target": Candidate(2, "b"), "serving": Candidate(1, "a"), "stage": 1}
         for name, phase, said in (("fraud", CANARY, HOSTILE), ("night", INCONCLUSIVE, _FEW)):
-            progress = Progress(phase=phase, began=now, message=said, **course)
+            progress = RolloutProgress(phase=phase, began=now, message=said, **course)
             before = catalog.get("Deployment", name).status
             catalog.set_status("Deployment", name, status_of(progress, now, before))
         failed = run_status(FAILED, f"no rows {HOSTILE}", now, {"by": HOSTILE})
-        record(catalog, "shop.fraud-1", {"model": "shop.fraud"}, failed)
+        save_run(catalog, "shop.fraud-1", {"model": "shop.fraud"}, failed)
     observe(installation, HOSTILE, "shop")
     return installation
 

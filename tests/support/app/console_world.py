@@ -9,24 +9,24 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import make, of_definition
+from tondo.app.catalog.resources import make, resource_from_definition
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service.proof import write_proof
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service.assembly import write_default_config
-from tondo.app.monitoring.service.acting import keep_result
+from tondo.app.monitoring.service.acting import save_result
 from tondo.app.monitoring.service.drift import DriftResult
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import FILE, REASON, dead_letter_table, store_dead_letters
 from tondo.genai_gateway.clock import SystemClock
-from tondo.genai_gateway.money.ledger import Ask, Meter
+from tondo.genai_gateway.money.ledger import BlockRequest, Meter
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.prediction_logs.records import Origin
+from tondo.serving.prediction_logs.records import BatchOrigin
 
 
 def observe(platform: Platform, text: str, project: str) -> None:
@@ -38,7 +38,9 @@ def observe(platform: Platform, text: str, project: str) -> None:
     watch = make("Monitor", "watch", {"family": "shop.fraud"}, description=text, project=project)
     with platform.catalog_writer("a test") as catalog:
         catalog.write(
-            [Put(replace(of_definition(clicks), project=project), 0), Put(watch, 0)], "ann", text
+            [Put(replace(resource_from_definition(clicks), project=project), 0), Put(watch, 0)],
+            "ann",
+            text,
         )
     letters = dead_letter_table(clicks).schema.empty_table().to_pydict()
     row = {**{name: [None] for name in letters}, REASON: [text], FILE: [text]}
@@ -58,11 +60,11 @@ def _drift(platform: Platform, segment: str) -> None:
             for each in ("", segment)
         )
         report = DriftReport(columns, (segment,))
-        keep_result(platform.home, DriftResult("watch", "shop.fraud", 1, (0, until), 500, report))
+        save_result(platform.home, DriftResult("watch", "shop.fraud", 1, (0, until), 500, report))
 
 
 def _answers(platform: Platform, card: str) -> None:
-    origin = Origin("fraud", "shop.fraud", 1, "champion", ("card",), (), (), (), "float")
+    origin = BatchOrigin("fraud", "shop.fraud", 1, "champion", ("card",), (), (), (), "float")
     row = dict.fromkeys(origin.schema.names) | {
         "request_id": "r1",
         "version": 1,
@@ -85,7 +87,7 @@ def _erasure(platform: Platform, text: str) -> None:
     place = {"kind": text, "name": text, "how": text, "looked": 1, "rows": 7, "bytes": 0}
     about = {"erasure": "20260101-000000-abcdef", "entity": "card", "key": "scrypt:0", "by": text}
     found = {
-        "at": written(platform.clock.now()),
+        "at": format_time(platform.clock.now()),
         "state": "incomplete",
         "complete": False,
         "rows": 7,
@@ -106,7 +108,7 @@ async def _spend(platform: Platform, account: str) -> None:
     meter = Meter(account, "usd", 100_000_000_000)
     ledger = SqliteLedger(clock, home.ledger)
     try:
-        ask = Ask(meter, meter.window(clock.now()), 25_000_000_000, 25_000_000_000)
+        ask = BlockRequest(meter, meter.window(clock.now()), 25_000_000_000, 25_000_000_000)
         await ledger.grant("replica", [ask])
     finally:
         ledger.close()

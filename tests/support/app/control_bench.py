@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
-from tondo.app.cluster.service.loop.world import MemoryOwn, MemoryWorld
+from tondo.app.cluster.service.loop.world import MemoryClusterRuntime, MemoryDedicatedReplicas
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.served_check import consistency_gate
@@ -35,26 +35,31 @@ class Judge:
     """A validator with verdicts by version, that counts how often it is asked."""
 
     def __init__(self) -> None:
-        self.refused: dict[int, Verdict] = {}
+        self.refused: dict[int, ValidationVerdict] = {}
         self.asked: list[int] = []
 
-    def __call__(self, family: str, candidate: Candidate) -> Verdict:
+    def __call__(self, family: str, candidate: Candidate) -> ValidationVerdict:
         """Passes whatever is not refused."""
         self.asked.append(candidate.version)
-        return self.refused.get(candidate.version, Verdict())
+        return self.refused.get(candidate.version, ValidationVerdict())
 
 
 class ControlBench:
     """A control plane over an in-memory world."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.clock, self.judge, self.world = folder, Hand(), Judge(), MemoryWorld()
+        self.folder, self.clock, self.judge, self.world = (
+            folder,
+            Hand(),
+            Judge(),
+            MemoryClusterRuntime(),
+        )
         settings = load_settings(environ={}).model_copy(update={"home": folder / "home"})
         self.platform = Platform(settings, self.clock)
         self.gallery = MemoryGallery(self.clock)
         self.artifacts = LocalArtifacts(folder / "artifacts")
         self.catalog = Catalog(folder / "catalog.db", self.clock)
-        self.own = MemoryOwn()
+        self.own = MemoryDedicatedReplicas()
         self.chored = 0
         self.spent: set[str] = set()
         self.plane = self.make_plane()

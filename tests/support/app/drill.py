@@ -20,7 +20,7 @@ from tests.servers.redis import redis_server
 from tests.servers.storage import storage_server
 from tests.support.app.machines import GATEWAY, Machine, network
 from tests.support.paths import ROOT
-from tondo.serving.environment import SEVERAL_NODES, serve_environment
+from tondo.serving.environment import MULTI_NODE_ENV, serve_environment
 
 _BIN = Path(sys.executable).parent
 _RAY_PORT = 6379
@@ -96,7 +96,7 @@ class Company:
             "RAY_AUTH_MODE": "token",
             "RAY_AUTH_TOKEN_PATH": str(token),
             "RAY_USAGE_STATS_ENABLED": "0",
-            **SEVERAL_NODES,
+            **MULTI_NODE_ENV,
             # HAProxy allows 97 characters for the path of a socket, of which Ray takes 68.
             **serve_environment(str(self.disk / "ha")),
         }

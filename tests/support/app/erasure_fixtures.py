@@ -23,7 +23,7 @@ from tests.support.app.erasure_world import (
     values_of,
 )
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cli import run
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.installation.compose import Platform, open_platform
@@ -37,7 +37,7 @@ def defined() -> Platform:
     """The installation of TONDO_HOME with definitions and nothing else."""
     made = open_platform(None)
     with made.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in DEFINITIONS])
+        catalog.write([Put(resource_from_definition(one), 0) for one in DEFINITIONS])
     return made
 
 

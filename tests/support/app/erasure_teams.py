@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 from tests.support.app.erasure_world import HOUR, KEY, NOON, taps, write_csv
 from tests.support.logged import bare, kept
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.cli import run
 from tondo.app.data.service import statistics
 from tondo.app.data.service.prediction_table import LakePredictions
@@ -44,7 +44,9 @@ def view(name: str, entity: Entity, of: Source) -> FeatureView:
 
 def resources(project: str, *things: Any) -> list[Resource]:
     """Definitions and resources as those of a project."""
-    made = (each if isinstance(each, Resource) else of_definition(each) for each in things)
+    made = (
+        each if isinstance(each, Resource) else resource_from_definition(each) for each in things
+    )
     return [replace(resource, project=project) for resource in made]
 
 

@@ -11,9 +11,9 @@ from tondo.features.online import Served
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import Scored, Version
+from tondo.serving.models.model import ScoreResult, Version
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package
 from tondo.training.package.samples import rows_of
@@ -40,8 +40,8 @@ def served(package: Package, changed: float = 0.0) -> Platform:
             Served(list(row), ["value"] * count, ["none"] * count, {}, START)
             for row in values[both]
         ]
-        scored = Scored(predictions[both], served, degradation_of(shape.outputs, served))
+        scored = ScoreResult(predictions[both], served, degradation_of(shape.outputs, served))
         asked = [dict.fromkeys((*package.plan.key_columns, *package.plan.request_columns))] * 2
-        entries.append(Entry(f"r{first // 2}", version, shape, asked, START, scored, 1))
+        entries.append(PredictionEntry(f"r{first // 2}", version, shape, asked, START, scored, 1))
     LakePredictions(platform.lake()).append(TABLE, logged(*entries), "batch")
     return platform

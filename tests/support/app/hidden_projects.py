@@ -7,7 +7,7 @@ from typing import Any
 
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.documents import document_of
-from tondo.app.catalog.resources import Resource, Stored, of_definition
+from tondo.app.catalog.resources import Resource, StoredResource, resource_from_definition
 from tondo.app.installation.compose import open_platform
 from tondo.app.operations.declaring import Operation
 from tondo.features import Source
@@ -28,10 +28,10 @@ def send(operation: Operation, who: Identity, *things: Any, project: str = "") -
     """Plans or applies resources and definitions in the caller's project."""
     placed = (
         replace(
-            each if isinstance(each, Resource) else of_definition(each),
+            each if isinstance(each, Resource) else resource_from_definition(each),
             project=project or next(iter(who.roles)),
         )
         for each in things
     )
-    documents = [document_of(Stored(each, 0, 0, 0, 0)) for each in placed]
+    documents = [document_of(StoredResource(each, 0, 0, 0, 0)) for each in placed]
     return call(operation, who, wanted={"resources": documents})

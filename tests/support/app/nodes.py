@@ -30,7 +30,7 @@ from tests.support.features.pings import ping, ping_view, published
 from tests.support.ports import free_port
 from tondo.actors.control.loop import start_control
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cluster.service.loop.on_ray import build_plane
 from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import LOOPBACK_ONLY, NAMESPACE, write_cluster
@@ -196,7 +196,9 @@ def main(out: Path) -> None:
     """The whole story."""
     platform = Platform(load_settings())
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in (VIEW.entity, VIEW.source, VIEW)])
+        catalog.write(
+            [Put(resource_from_definition(one), 0) for one in (VIEW.entity, VIEW.source, VIEW)]
+        )
     published(platform.online(), VERSION)
     with tempfile.TemporaryDirectory(prefix="tondo-ray-", ignore_cleanup_errors=True) as short:
         nodes, watch = Nodes(Path(short)), Watch(platform)

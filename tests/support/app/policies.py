@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.features import Entity, FeatureService, FeatureView, RequestView, Source, col, count
 
 CARD = Entity("card", key="card")
@@ -18,7 +18,7 @@ DEFINITIONS = [CARD, PAYMENTS, SPENDING, ASKED, FeatureService("whole", [SPENDIN
 
 def resources(**fallbacks: Any) -> list[Resource]:
     """Deployments ``fraud`` (cards and amounts) and ``simple`` (amounts) with these fallbacks."""
-    found = [of_definition(definition) for definition in DEFINITIONS]
+    found = [resource_from_definition(definition) for definition in DEFINITIONS]
     found.append(make("Project", "shop", {"tier": 1}))
     for name, service in (("fraud", "whole"), ("simple", "asked_only")):
         found.append(make("ModelFamily", f"shop.{name}", {"service": service}))

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.app.control_bench import FAMILY, ControlBench
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.automation.service.rules import make_rules
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
@@ -22,7 +22,7 @@ class Ruled(ControlBench):
         super().__init__(folder)
         self.trained: list[RunRequest] = []
         self.train: Callable[[RunRequest], None] = self.trained.append
-        self.alerts = AlertBook(self.platform.home.alerts)
+        self.alerts = AlertStore(self.platform.home.alerts)
         self.restart()
 
     def restart(self) -> None:

@@ -11,18 +11,18 @@ from typing import Any
 
 import yaml
 
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.catalog.documents import document_of
-from tondo.app.catalog.run_status import RUNNING, record, run_status
+from tondo.app.catalog.run_status import RUNNING, run_status, save_run
 from tondo.app.cli import run
 from tondo.app.data.operations import features as feature_operations
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.keys import operations as key_operations
 from tondo.app.llm import operations as llm_operations
 from tondo.app.llm.service.assembly import open_prompts
-from tondo.app.operations.declaring import here
-from tondo.app.operations.project_lookup import families_in, home_of
-from tondo.app.runs.service.run_folder import at_work, cancelled_by
+from tondo.app.operations.declaring import local_identity
+from tondo.app.operations.project_lookup import projects_by_family, resource_project
+from tondo.app.runs.service.run_folder import cancelled_by, hold_run_lock
 from tondo.training.gallery import ModelVersion, to_data
 
 TEAM = "bob"
@@ -110,8 +110,8 @@ def _add_team(folder: Path, target: Target) -> None:
             gallery.create(ModelVersion(family, "0" * 64, "return_risk"))
         gallery.move_alias(family, "champion", 2, None)
     with platform.catalog_writer("a test") as catalog:
-        record(catalog, target.run, {"model": family}, run_status(RUNNING, "training", 1, {}))
-    model = replace(platform, project=team).model_called("returns")
+        save_run(catalog, target.run, {"model": family}, run_status(RUNNING, "training", 1, {}))
+    model = replace(platform, project=team).resolve_model("returns")
     for name in (target.key, target.operators_key):
         _tondo("keys", "create", name, "--only", f"models/{model}")
     _tondo("llm", "keys", "create", target.operators_key, "--project", team)
@@ -130,7 +130,7 @@ def open_run(platform: Platform, run_id: str) -> Iterator[None]:
     folder.mkdir(parents=True)
 
     def work() -> None:
-        with at_work(folder):
+        with hold_run_lock(folder):
             has_begun.set()
             while not (is_over.wait(0.1) or cancelled_by(folder)):
                 pass
@@ -147,9 +147,15 @@ def open_run(platform: Platform, run_id: str) -> Iterator[None]:
 
 def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
     """Everything that a team owns, with its online features as of a fixed time."""
-    families, target, operator = families_in(platform), Target(team, f"{team}/"), here(team)
+    families, target, operator = (
+        projects_by_family(platform),
+        Target(team, f"{team}/"),
+        local_identity(team),
+    )
     with platform.catalog() as catalog:
-        stored = [each for each in catalog.list() if home_of(each.resource, families) == team]
+        stored = [
+            each for each in catalog.list() if resource_project(each.resource, families) == team
+        ]
     addresses = {each.resource.address for each in stored}
     tables = [each.resource.definition.table for each in stored if each.resource.kind == "Source"]
     with platform.gallery() as gallery:
@@ -157,7 +163,7 @@ def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
         aliases = gallery.history(target.family)
     lake, prompts = platform.lake(), open_prompts(platform)
     values = {"features": "buying:*", "keys": {"customer_id": "c7"}, "at": now}
-    _, silences = AlertBook(platform.home.alerts).read(platform.clock.now())
+    _, silences = AlertStore(platform.home.alerts).read(platform.clock.now())
     keys = [*key_operations.list_keys.call(platform, operator)]
     keys += llm_operations.list_llm_keys.call(platform, operator)
     parts = {

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.app.catalog.resources import Resource, of_definition
+from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.control.warnings.units import UnitCheck
 
 
 def resources(*definitions: Any) -> list[Resource]:
     """The definitions as the catalog holds them."""
-    return [of_definition(each) for each in definitions]
+    return [resource_from_definition(each) for each in definitions]
 
 
 def unit_warnings(before: list[Resource], after: list[Resource], *hidden: str) -> list[str]:

@@ -32,7 +32,7 @@ from tondo.features import min as least
 from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.values import Value
-from tondo.features.algebra.view import Row, ViewAlgebra
+from tondo.features.algebra.view import EventRow, ViewAlgebra
 
 SCHEMA = {
     "a": str,
@@ -137,7 +137,7 @@ def view(**options: Any) -> FeatureView:
     }, **options)  # fmt: skip
 
 
-def state_of(algebra: ViewAlgebra, rows: list[Row]) -> EntityState:
+def state_of(algebra: ViewAlgebra, rows: list[EventRow]) -> EntityState:
     """The state of one entity after these events."""
     state = EntityState(algebra.slots)
     for row in rows:

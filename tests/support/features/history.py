@@ -40,7 +40,7 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.lake import OFFSET, PARTITION, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
-from tondo.features.online.consistency import AT, Logged
+from tondo.features.online.consistency import AT, LoggedRows
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.served import Position
@@ -295,7 +295,7 @@ def spine_of(plan: ServicePlan, rows: Sequence[Event], times: Sequence[int]) -> 
     return pa.table({**columns, AT: pa.array(times, to_arrow("time"))})
 
 
-def logged(plan: ServicePlan, rows: Sequence[Event], served: Sequence[Served]) -> Logged:
+def logged(plan: ServicePlan, rows: Sequence[Event], served: Sequence[Served]) -> LoggedRows:
     """What was served, as the prediction log has it."""
     values = {
         output.column: as_column([s.values[i] for s in served], output.dtype)
@@ -309,7 +309,7 @@ def logged(plan: ServicePlan, rows: Sequence[Event], served: Sequence[Served]) -
     }
     nowhere = Position(0, 0)
     positions = {v.role: [s.positions.get(v.role, nowhere) for s in served] for v in plan.views}
-    return Logged(spine_of(plan, rows, [s.at for s in served]), values, positions, checked)
+    return LoggedRows(spine_of(plan, rows, [s.at for s in served]), values, positions, checked)
 
 
 def as_column(values: Sequence[Any], dtype: str) -> pa.Array:

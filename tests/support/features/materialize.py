@@ -8,7 +8,7 @@ from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import Materialized, materialize, view_id
+from tondo.features.online.materialize import MaterializeOutcome, materialize, view_id
 from tondo.features.online.memory import MemoryStore
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}
@@ -36,6 +36,6 @@ def lake_of(*events: dict[str, Any]) -> MemoryLake:
     return lake
 
 
-def bring(lake: MemoryLake, store: MemoryStore, cut: int, **more: Any) -> Materialized:
+def bring(lake: MemoryLake, store: MemoryStore, cut: int, **more: Any) -> MaterializeOutcome:
     """Materializes as of a cut that is now."""
     return materialize(VIEW, lake, store, cut, now=more.pop("now", cut), **more)

@@ -7,8 +7,14 @@ from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from tondo.features.stream.log import NO_ROW, Event, check_count, check_partition, removed
-from tondo.features.stream.rows import Packed, pack_rows, unpack_row
+from tondo.features.stream.log import (
+    NO_ROW,
+    Event,
+    check_partition,
+    check_partition_count,
+    expired_offset_error,
+)
+from tondo.features.stream.rows import PackedRow, pack_rows, unpack_row
 from tondo.features.system.clock import Clock
 
 
@@ -16,8 +22,8 @@ class MemoryLog:
     """Implements EventLog; keeps rows as bytes, so that appended rows cannot be changed."""
 
     def __init__(self, partitions: int, clock: Clock) -> None:
-        check_count(partitions)
-        self._events: list[list[tuple[int, Packed | None]]] = [[] for _ in range(partitions)]
+        check_partition_count(partitions)
+        self._events: list[list[tuple[int, PackedRow | None]]] = [[] for _ in range(partitions)]
         self._clock = clock
         self._lock = threading.Lock()
 
@@ -38,7 +44,7 @@ class MemoryLog:
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         """Up to ``limit`` events from an offset on; none at the end of the log."""
         if offset < 0:
-            raise removed(offset, 0)
+            raise expired_offset_error(offset, 0)
         found = self._partition(partition)[offset : offset + max(limit, 0)]
         return [
             Event(offset + number, appended_at, unpack_row(*packed) if packed else NO_ROW)
@@ -64,12 +70,12 @@ class MemoryLog:
         """The first offset of an event appended at that time (UTC µs) or later, or the end."""
         return bisect_left(self._partition(partition), appended_at, key=lambda event: event[0])
 
-    def _partition(self, number: int) -> list[tuple[int, Packed | None]]:
+    def _partition(self, number: int) -> list[tuple[int, PackedRow | None]]:
         check_partition(number, len(self._events))
         return self._events[number]
 
 
-def _erase(events: list[tuple[int, Packed | None]], offsets: set[int]) -> int:
+def _erase(events: list[tuple[int, PackedRow | None]], offsets: set[int]) -> int:
     there = [o for o in offsets if 0 <= o < len(events) and events[o][1] is not None]
     for offset in there:
         events[offset] = (events[offset][0], None)

@@ -10,12 +10,12 @@ from tondo.features import Source
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.conflicts import ConflictFinder
-from tondo.features.stream.landing import Landed, Lander
-from tondo.features.stream.screen import PROBLEM, Screen
-from tondo.features.stream.topics.conversion import Conversion, Message
+from tondo.features.stream.landing import Lander, LandingProgress
+from tondo.features.stream.screen import PROBLEM, EventClassifier
+from tondo.features.stream.topics.conversion import Message, MessageConverter
 from tondo.features.stream.topics.decoding import decoder
-from tondo.features.stream.topics.feed import Reader, TopicFeed
-from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.feed import FeedReader, TopicFeed
+from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.stream.topics.offsets import Stopped
 from tondo.features.testing import ManualClock
 
@@ -77,7 +77,7 @@ class Topic:
         return Message(partition, offset, AT * 1_000, self.is_appended, b"%d" % number, value)
 
 
-class MemoryReader(Reader):
+class MemoryReader(FeedReader):
     """Reads three messages of each partition at a time."""
 
     def __init__(self, topic):
@@ -199,8 +199,8 @@ class Pipeline:
         return [int(letter["__key"]) for letter in self.letters()]
 
     def _feed(self, partition):
-        history = History(self.source, partition, self.lake, self.clock)
-        conversion = Conversion(self.source, decoder(None))
+        history = TopicHistory(self.source, partition, self.lake, self.clock)
+        conversion = MessageConverter(self.source, decoder(None))
         return TopicFeed(self.log, partition, MemoryReader(self.topic), conversion, history)
 
     def _replay_run(self, partition):
@@ -234,11 +234,11 @@ class Pipeline:
         return self.lake.scan(table).to_pylist() if table in self.lake.tables() else []
 
     def _land(self, partition):
-        screen = Screen(self.source, partition, quarantined={})
+        screen = EventClassifier(self.source, partition, quarantined={})
         conflicts = ConflictFinder(self.source, partition, self.log, self.lake, screen)
 
         def judge(offset, limit):
             return screen(self.log.read(partition, offset, limit))
 
         lander = Lander(self.source, partition, self.lake, judge, conflicts)
-        lander.land(Landed(), self.log.end(partition))
+        lander.land(LandingProgress(), self.log.end(partition))

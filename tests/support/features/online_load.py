@@ -16,7 +16,7 @@ from tests.servers.process import ServerProcess
 from tests.support.app.installation import wait_until
 from tests.support.features.online_promises import FIRST, VIEW, one, published
 from tondo.features.errors import Unavailable
-from tondo.features.online.store import Found, Head, OnlineStore, Version
+from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
 
 KEYS = [b"key %d" % i for i in range(20)]
 STREAMED = Version("other@1", 1, 0, 1)
@@ -160,7 +160,7 @@ def killed_under_load(
     return heads.done, versions.done
 
 
-def until_answered(ask: Callable[[], list[Found] | None]) -> list[Found]:
+def until_answered(ask: Callable[[], list[EntityCells] | None]) -> list[EntityCells]:
     """What is answered once nodes that have just come back know each other again."""
     end = time.monotonic() + 120
     while True:

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tondo.features.errors import BadInput, Conflict, NotFound
-from tondo.features.online.store import Found, Head, OnlineStore, Version
+from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
 
 VIEW = "carrier@1a2b3c"
 FIRST = Version(VIEW, 1, 1_000, 2, 7)
@@ -28,7 +28,7 @@ def published(store: OnlineStore, *versions: Version) -> None:
         store.publish(version)
 
 
-def one(store: OnlineStore, key: bytes = b"a", at: int = 9_000, view: str = VIEW) -> Found:
+def one(store: OnlineStore, key: bytes = b"a", at: int = 9_000, view: str = VIEW) -> EntityCells:
     """What is known of one entity."""
     (found,) = store.read([(view, key)], at)
     return found
@@ -41,14 +41,14 @@ class OnlineStorePromises:
         """A tail and a head are invisible until their version is published, then both are there."""
         assert store.write_tail(FIRST, [(b"a", b"tail"), (b"b", b"")]) == 2
         store.write_head(FIRST, 1, [(b"a", b"head")], Head(5, 1_500, 1_600))
-        assert one(store) == Found()
+        assert one(store) == EntityCells()
         assert store.versions(VIEW) == ()
         store.publish(FIRST)
         never = Head(0, None, 1_000)
         positions = (never, Head(5, 1_500, 1_600))
-        assert one(store) == Found(FIRST, b"tail", (None, b"head"), positions)
-        assert one(store, b"b") == Found(FIRST, b"", (None, None), positions)
-        assert one(store, b"?") == Found(FIRST, None, (None, None), positions)
+        assert one(store) == EntityCells(FIRST, b"tail", (None, b"head"), positions)
+        assert one(store, b"b") == EntityCells(FIRST, b"", (None, None), positions)
+        assert one(store, b"?") == EntityCells(FIRST, None, (None, None), positions)
         assert store.versions(VIEW) == (FIRST,)
 
     def test_an_unknown_view_is_not_an_error(self, store: OnlineStore) -> None:
@@ -88,7 +88,7 @@ class OnlineStorePromises:
         moments = [(2_000, SECOND), (1_999, FIRST), (1_000, FIRST), (999, SECOND), (9_000, SECOND)]
         for at, version in moments:
             tail, never = b"tail %d" % version.number, Head(0, None, version.cut)
-            assert one(store, at=at) == Found(version, tail, (None, None), (never, never))
+            assert one(store, at=at) == EntityCells(version, tail, (None, None), (never, never))
 
     def test_only_the_two_newest_versions_answer(self, store: OnlineStore) -> None:
         """A time before both cuts is answered by the current version, not by an older one."""
@@ -128,7 +128,7 @@ class OnlineStorePromises:
         store.write_tail(failed, [(b"a", b"first")])
         store.write_tail(again, [(b"a", b"second")])
         store.publish(again)
-        assert one(store) == Found(again, b"second", (None, None), (Head(0, None, 600),) * 2)
+        assert one(store) == EntityCells(again, b"second", (None, None), (Head(0, None, 600),) * 2)
         with pytest.raises(NotFound):
             store.publish(failed)
 
@@ -181,7 +181,9 @@ class OnlineStorePromises:
         with pytest.raises(NotFound):
             store.publish(FIRST)
         published(store, FIRST)
-        assert one(store) == Found(FIRST, b"tail 1", (None, None), (Head(0, None, 1_000),) * 2)
+        assert one(store) == EntityCells(
+            FIRST, b"tail 1", (None, None), (Head(0, None, 1_000),) * 2
+        )
 
     def test_the_current_version_is_not_dropped(self, store: OnlineStore) -> None:
         """Dropping it is refused and changes nothing."""
@@ -223,7 +225,7 @@ class OnlineStorePromises:
             store.write_head(version, 0, [(b"a", b"head")], Head(1, 1, 1))
             assert one(store, view=view).tail == b"tail 1"
             assert one(store, view=view).heads == (b"head",)
-            assert one(store, view=view + "0") == Found()
+            assert one(store, view=view + "0") == EntityCells()
 
     def test_many_cells(self, store: OnlineStore) -> None:
         """Twenty thousand cells are counted, duplicates once, and each is found in a batch."""
@@ -288,7 +290,7 @@ class OnlineStorePromises:
         assert one(store, view="route@1").tail == b"secret"
         for at, version in ((9_000, SECOND), (1_500, FIRST)):
             positions = (Head(0, None, version.cut), Head(5, 2_500, 2_600))
-            assert one(store, at=at) == Found(version, None, (None, None), positions)
+            assert one(store, at=at) == EntityCells(version, None, (None, None), positions)
             assert one(store, b"b", at).tail == b"kept"
             assert one(store, b"c", at).heads == (None, b"")
         store.publish(THIRD)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from tondo.features.errors import Unavailable
 from tondo.features.online.tiers import MemoryTier
-from tondo.features.online.tiers.cached import Item
+from tondo.features.online.tiers.cached import CacheItem
 from tondo.features.testing import ManualClock
 
 
@@ -24,7 +24,7 @@ class Tier(MemoryTier):
             raise Unavailable("the cache does not answer")
         return super().get(names)
 
-    def put(self, items: Sequence[Item]) -> None:
+    def put(self, items: Sequence[CacheItem]) -> None:
         """As memory does, if it does."""
         if self.silent:
             raise Unavailable("the cache does not answer")

@@ -29,7 +29,7 @@ from tondo.features.online import Served
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Found, Head, Version
+from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.testing import ManualClock
 
 CUT = 1_000 * HOUR
@@ -68,7 +68,7 @@ class Store(MemoryStore):
             raise Unavailable("the store does not answer")
         return super().versions(view)
 
-    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
         """As the memory store does, if it does."""
         self.asked.append(list(entities))
         if self.silent:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any
 
-from tondo.features.algebra.hyperloglog import place_of
+from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import ValueStateError
@@ -321,7 +321,7 @@ def _approx_distinct(spec: Aggregation, values: list[Any]) -> Any:
     """HyperLogLog as in its paper, register by register."""
     registers = [0] * 4_096
     for value in values:
-        register, rank = place_of(value + 0.0 if isinstance(value, float) else value)
+        register, rank = register_and_rank(value + 0.0 if isinstance(value, float) else value)
         registers[register] = max(registers[register], rank)
     held = [float(registers.count(rank)) for rank in range(54)]
     z = 4_096 * _tau(1.0 - held[53] / 4_096)

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from tests.support.crashes import Crash
 from tests.support.features.stream_processor import Bench
 from tondo.features.algebra.state import EntityState
-from tondo.features.stream.attempts import TRIES
+from tondo.features.stream.attempts import MAX_CRASHES
 
 POISON = 666.0
-DEATHS = 1 + TRIES
+DEATHS = 1 + MAX_CRASHES
 """The first death says only among which events it is."""
 
 

@@ -18,7 +18,7 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.log import removed
+from tondo.features.stream.log import expired_offset_error
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
@@ -71,7 +71,7 @@ class Bench:
 
         def kept(partition: int, offset: int, limit: int) -> Any:
             if offset < first:
-                raise removed(offset, first)
+                raise expired_offset_error(offset, first)
             return read(partition, offset, limit)
 
         patch.setattr(self.log, "read", kept)

@@ -12,7 +12,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from tondo.features import Source
-from tondo.features.stream.topics.conversion import Conversion, Message
+from tondo.features.stream.topics.conversion import Message, MessageConverter
 from tondo.features.stream.topics.decoding import Registry, decoder
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -23,13 +23,13 @@ def micros(time: datetime) -> int:
     return (time.replace(tzinfo=time.tzinfo or UTC) - EPOCH) // timedelta(microseconds=1)
 
 
-def conversion(schema: Mapping[str, Any], url: str = "", **options: Any) -> Conversion:
+def conversion(schema: Mapping[str, Any], url: str = "", **options: Any) -> MessageConverter:
     """Converts for a source with these columns. The first one is the event time."""
     source = Source(
         "orders", table="lake.orders", stream="kafka://b/orders", event_time=next(iter(schema)),
         schema=schema, **options,
     )  # fmt: skip
-    return Conversion(source, decoder(Registry(url, None, 5.0) if url else None))
+    return MessageConverter(source, decoder(Registry(url, None, 5.0) if url else None))
 
 
 def message(value: Any, key: bytes = b"k") -> Message:

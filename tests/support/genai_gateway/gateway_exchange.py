@@ -24,7 +24,7 @@ from tests.support.genai_gateway.gateway_world import (
 from tests.support.training.model_doubles import two_servers
 from tondo.genai_gateway.clock import SECOND, SystemClock
 from tondo.genai_gateway.conversation import Json
-from tondo.genai_gateway.records.record import Record, Recorder
+from tondo.genai_gateway.records.record import ExchangeRecord, Recorder
 
 VERSION = {"anthropic-version": "2023-06-01"}
 PATHS = {"openai": "chat/completions", "anthropic": "messages", "openai-responses": "responses"}
@@ -177,9 +177,9 @@ class Kept(Recorder):
     """Keeps the records of a gateway."""
 
     def __init__(self) -> None:
-        self.records: list[Record] = []
+        self.records: list[ExchangeRecord] = []
 
-    def record(self, record: Record) -> None:
+    def record(self, record: ExchangeRecord) -> None:
         """Keeps one."""
         self.records.append(record)
 

@@ -16,8 +16,8 @@ from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, Doorkeeper, FixedKeys, Limits
-from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
+from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator, Limits
+from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 
 
 def replica(name: str, server: str, redis: str) -> GatewayApp:
@@ -29,7 +29,9 @@ def replica(name: str, server: str, redis: str) -> GatewayApp:
     keys = FixedKeys({KEY: Caller("k", "p", limits=Limits(usd_per_month=1))})
     return open_gateway(
         config,
-        GatewayParts(name, Doorkeeper(keys, clock), RedisLedger(RedisPlace(redis)), clock=clock),
+        GatewayParts(
+            name, KeyAuthenticator(keys, clock), RedisLedger(RedisLedgerConfig(redis)), clock=clock
+        ),
     )
 
 

@@ -18,7 +18,7 @@ from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, Doorkeeper, FixedKeys
+from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.genai_gateway.prompts.store import PromptStore
@@ -313,7 +313,7 @@ def open_test_gateway(
     keys = FixedKeys(callers or {KEY: Caller("tester", "tests")})
     parts = GatewayParts(
         replica="test",
-        doorkeeper=Doorkeeper(keys, clock),
+        doorkeeper=KeyAuthenticator(keys, clock),
         ledger=ledger or SqliteLedger(clock),
         recorders=recorders,
         clock=clock,

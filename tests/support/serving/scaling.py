@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from tondo.serving.capacity.autoscaling import IMPORTANT, METRIC, ByBusyTime
+from tondo.serving.capacity.autoscaling import IMPORTANT_MODEL_METRIC, METRIC, ByBusyTime
 
 
 class Scaled:
@@ -21,7 +21,10 @@ class Scaled:
         seen = SimpleNamespace(
             target_num_replicas=self.replicas,
             current_time=self.now,
-            aggregated_metrics={METRIC: dict(enumerate(busy)), IMPORTANT: {0: important}},
+            aggregated_metrics={
+                METRIC: dict(enumerate(busy)),
+                IMPORTANT_MODEL_METRIC: {0: important},
+            },
             capacity_adjusted_min_replicas=self.bounds[0],
             capacity_adjusted_max_replicas=self.bounds[1],
             policy_state=self.state,

@@ -23,7 +23,7 @@ from tondo.training.progress import silent
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, search
-from tondo.training.tuning.search import Plan
+from tondo.training.tuning.search import SearchPlan
 from tondo.training.tuning.space import read_space
 
 TRIALS = 15
@@ -51,7 +51,7 @@ def run(job: TrainingJob, folder: Path) -> None:
     ranges = {"max_depth": "1..6", "eta": "0.01..0.5:log", "grow_policy": "depthwise,lossguide"}
     space, _ = read_space(ranges)
     ports = Ports(LocalTrainer(), SystemClock(), silent)
-    search(Plan(space, job.metric, TRIALS, halving=True), job, folder, ports)
+    search(SearchPlan(space, job.metric, TRIALS, halving=True), job, folder, ports)
 
 
 def main(folder: Path, wanted_kills: int) -> None:

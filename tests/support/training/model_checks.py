@@ -18,7 +18,7 @@ from tests.support.asgi_client import replies
 from tests.support.features.online_world import Store
 from tests.support.training.generated_models import ROWS, TYPES, Case
 from tests.unit.conftest import Exporter, Sink
-from tondo.app.cluster.service.replica import Loader
+from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.runs.service.trainers import with_inputs_of
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.definitions.library import Library, resolve
@@ -37,11 +37,11 @@ from tondo.training import CanvasModel, Spine, TimeSplit, steps
 from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
 from tondo.training.package import Package
 from tondo.training.package.class_matching import ClassOptions
-from tondo.training.package.intake import inspected
+from tondo.training.package.intake import inspect_model_file
 from tondo.training.progress import silent
 from tondo.training.spine import build_spine
 from tondo.training.steps import RunContext
-from tondo.training.trainers.estimators.imported import load_here
+from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
 from tondo.training.trainers.given import ImportOptions, file_model
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -96,7 +96,7 @@ def prepared(case: Case, folder: Path) -> tuple[RunContext, Dataset, ImportOptio
         case.options.get("fill", ""), ClassOptions(spine.labels()[""], positive, tuple(classes))
     )
     if not is_pickle(case.file):
-        model = with_inputs_of(case.file, inspected(case.file), model, plan)
+        model = with_inputs_of(case.file, inspect_model_file(case.file), model, plan)
     context = RunContext(model, frame, "run", folder, LocalTrainer(), SystemClock(), silent)
     return context, make_dataset(model, frame), options
 
@@ -107,7 +107,7 @@ def imported(case: Case, folder: Path) -> Package:
     if is_pickle(case.file):
         fitted = unpickled_model(case.file, dataset, options)
     else:
-        fitted = file_model(case.file, dataset, options, load=load_here)
+        fitted = file_model(case.file, dataset, options, load=load_in_process)
     return steps.assemble(context, dataset, fitted)
 
 
@@ -119,14 +119,14 @@ def in_a_batch(package: Package, rows: pa.Table) -> list[Any]:
     try:
         return batch.predict_table(model, rows)["prediction"].to_pylist()
     finally:  # a worker keeps its last model loaded
-        batch._opened(package.path, package.digest)[1].close()
-        batch._opened.cache_clear()
+        batch._load_model(package.path, package.digest)[1].close()
+        batch._load_model.cache_clear()
 
 
 def over_http(package: Package, rows: list[dict[str, Any]]) -> list[Any]:
     """The answers of a replica to one request with all rows, and then to one for each row."""
     clock, metrics = SystemClock(), BatchedMetrics(Exporter())
-    loader = Loader(Store(), Store(), clock, cache_us=0, shared_us=0)
+    loader = ReplicaLoader(Store(), Store(), clock, cache_us=0, shared_us=0)
     cache = ModelCache(loader.model, 10**10, clock)
     predictor = Predictor(clock, BufferedLog(Sink()), metrics, cache)
     slots = ModelSlots(predictor, cache, loader.service, lambda _: None)

@@ -15,8 +15,8 @@ from tests.support.loopback import answering
 from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.errors import AppError, BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.installation.http import ask_service
-from tondo.app.installation.jobs.ray_jobs import _failed
+from tondo.app.installation.http import post_to_service
+from tondo.app.installation.jobs.ray_jobs import _error_from_log
 from tondo.app.projects.service.training_settings import read_settings
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.offline.memory import MemoryLake
@@ -45,7 +45,7 @@ def test_a_request_carries_the_operators_key() -> None:
     with serving((200, b'{"predictions": [0.5]}')) as (platform, asked):
         platform.home.operator_key.parent.mkdir(parents=True)
         platform.home.operator_key.write_text("secret\n")
-        assert ask_service(platform, "/v1/x", {"a": 1}) == {"predictions": [0.5]}
+        assert post_to_service(platform, "/v1/x", {"a": 1}) == {"predictions": [0.5]}
     assert asked == [("/v1/x", "Bearer secret", {"a": 1})]
 
 
@@ -59,7 +59,7 @@ def test_a_problem_comes_back_as_the_error_that_it_tells_of(
     """What and hint survive the trip over HTTP."""
     body = json.dumps({"title": "t", "detail": "what", "hint": "hint"}).encode()
     with serving((status, body)) as (platform, _), pytest.raises(kind) as caught:
-        ask_service(platform, "/v1/x", {})
+        post_to_service(platform, "/v1/x", {})
     assert (caught.value.what, caught.value.hint) == ("what", "hint")
 
 
@@ -67,25 +67,25 @@ def test_a_problem_comes_back_as_the_error_that_it_tells_of(
 def test_a_problem_of_somebody_else_is_told_with_its_status(body: bytes) -> None:
     """HAProxy's own pages are not JSON."""
     with serving((502, body)) as (platform, _), pytest.raises(Unavailable, match="HTTP 502"):
-        ask_service(platform, "/v1/x", {})
+        post_to_service(platform, "/v1/x", {})
 
 
-def test_nobody_there_is_told() -> None:
+def test_stopped_and_unresponsive_platforms_raise_different_errors() -> None:
     """Nothing up, and something up that does not answer, are told apart."""
     with pytest.raises(Unavailable, match="is not running"):
-        ask_service(open_platform(), "/v1/x", {})
+        post_to_service(open_platform(), "/v1/x", {})
     with serving() as (platform, _):
         pass
     with pytest.raises(Unavailable, match="is not responding"):
-        ask_service(platform, "/v1/x", {})
+        post_to_service(platform, "/v1/x", {})
 
 
-def test_a_failed_job_tells_its_own_error() -> None:
+def test_failed_job_reports_the_error_from_its_log() -> None:
     """The last error and hint in a job's log are the job's error; else its last line is."""
-    told = _failed("j", "FAILED", "x\nError: no rows\nHint: ingest first\n\n")
+    told = _error_from_log("j", "FAILED", "x\nError: no rows\nHint: ingest first\n\n")
     assert (told.what, told.hint) == ("no rows", "ingest first")
-    assert "last words" in _failed("j", "STOPPED", "first\nlast words\n").what
-    assert "its log is empty" in _failed("j", "FAILED", "").what
+    assert "last words" in _error_from_log("j", "STOPPED", "first\nlast words\n").what
+    assert "its log is empty" in _error_from_log("j", "FAILED", "").what
 
 
 def test_settings_of_a_run_are_numbers_where_they_look_so() -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tondo.examples.demo.memory import memory_of_all, peak_memory
+from tondo.examples.demo.memory import peak_memory, total_memory
 
 MEBIBYTES = 1 << 20
 HOLD = "held = b'x' * (64 << 20); print('ready', flush=True); input()"
@@ -31,10 +31,10 @@ def child_that_holds_memory() -> Iterator[subprocess.Popen[str]]:
 def test_children_count_and_the_peak_stays(tmp_path: Path) -> None:
     """What a child holds counts while it lives, and in the peak for ever."""
     file = tmp_path / "cluster.json"
-    before = memory_of_all(file)
+    before = total_memory(file)
     with child_that_holds_memory(), peak_memory(file) as peak:
-        during = memory_of_all(file)
+        during = total_memory(file)
     assert before > 0
     assert during > before + 60 * MEBIBYTES
-    assert memory_of_all(file) < during
+    assert total_memory(file) < during
     assert peak.bytes > before + 60 * MEBIBYTES

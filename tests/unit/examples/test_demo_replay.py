@@ -10,10 +10,10 @@ import pytest
 
 from tests.support.features.memory_log import MemoryLog
 from tondo.app.errors import BadInput
-from tondo.app.times import written
-from tondo.examples.demo.replay import ReplayClock, Replayed, append, period_after, play
+from tondo.app.times import format_time
+from tondo.examples.demo.replay import ReplayClock, ReplayStepResult, append, period_after, play
 from tondo.examples.demo.stage import NEW_YEAR, NOVEMBER, Period
-from tondo.examples.demo.traffic import Answer, Body, answer_of, tally
+from tondo.examples.demo.traffic import Body, TimedResponse, parse_response, tally
 from tondo.examples.flights.replay import Event, Request, Turn
 
 DAY, HOUR = 86_400_000_000, 3_600_000_000
@@ -37,14 +37,14 @@ class Platformlet:
             assert offset <= self.logs[name].end(0)
         self.passed, self.through = dict(offsets), through
 
-    def ask(self, body: Body) -> Answer:
+    def ask(self, body: Body) -> TimedResponse:
         """Answers, and remembers what the stream had passed by then."""
         self.seen.append((self.through, dict(self.passed)))
         if body["entities"]["carrier"] in self.broken:
-            return Answer(9.0, problem="503: away")
-        return Answer(2.0, version=1)
+            return TimedResponse(9.0, problem="503: away")
+        return TimedResponse(2.0, version=1)
 
-    def play(self, story: list[Turn], span: Period) -> Replayed:
+    def play(self, story: list[Turn], span: Period) -> ReplayStepResult:
         """Plays turns."""
         told: list[Any] = []
         return play(
@@ -94,7 +94,7 @@ def test_one_failed_answer_fails_the_replay() -> None:
 
 def test_a_new_home_begins_in_november() -> None:
     """Empty logs begin with the first of November on New York's clocks."""
-    assert written(NOVEMBER) == "2013-11-01T04:00:00Z"
+    assert format_time(NOVEMBER) == "2013-11-01T04:00:00Z"
     span = period_after(Platformlet().logs, days=2)
     assert span == Period(NOVEMBER, NOVEMBER + 2 * DAY)
 
@@ -122,8 +122,8 @@ def test_the_year_ends() -> None:
 
 def test_the_tally_counts_versions_levels_and_latency() -> None:
     """Latency is of the answered requests, and every version that answered is counted."""
-    answers = [Answer(float(i), version=1 + i % 2, level=i % 4 // 3) for i in range(1, 101)]
-    done = tally([*answers, Answer(900.0, problem="502: gone")])
+    answers = [TimedResponse(float(i), version=1 + i % 2, level=i % 4 // 3) for i in range(1, 101)]
+    done = tally([*answers, TimedResponse(900.0, problem="502: gone")])
     assert (done.requests, done.failures, done.undegraded) == (101, 1, 75)
     assert (round(done.p50_ms), round(done.p95_ms)) == (50, 95)
     assert done.versions == {"1": 50, "2": 50}
@@ -133,9 +133,9 @@ def test_the_tally_counts_versions_levels_and_latency() -> None:
 def test_an_answer_is_read_or_its_problem_is_told() -> None:
     """Anything that is not a whole answer is a problem, not an exception."""
     good = {"degradation": {"level": 0}, "model": {"version": 4}, "predictions": [0.25]}
-    assert answer_of(200, orjson.dumps(good), 1.0) == Answer(1.0, 4, 0, 0.25)
-    assert answer_of(503, b'{"detail": "no model"}', 1.0).problem == "503: no model"
-    assert "gateway" in answer_of(502, b"<html>bad gateway", 1.0).problem
-    assert answer_of(200, b"{}", 1.0).problem
-    assert answer_of(200, b"[]", 1.0).problem
-    assert answer_of(200, orjson.dumps({**good, "predictions": []}), 1.0).problem
+    assert parse_response(200, orjson.dumps(good), 1.0) == TimedResponse(1.0, 4, 0, 0.25)
+    assert parse_response(503, b'{"detail": "no model"}', 1.0).problem == "503: no model"
+    assert "gateway" in parse_response(502, b"<html>bad gateway", 1.0).problem
+    assert parse_response(200, b"{}", 1.0).problem
+    assert parse_response(200, b"[]", 1.0).problem
+    assert parse_response(200, orjson.dumps({**good, "predictions": []}), 1.0).problem

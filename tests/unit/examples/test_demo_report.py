@@ -9,24 +9,24 @@ from pathlib import Path
 import orjson
 import pytest
 
-from tondo.app.catalog.resources import Status, Stored, make
+from tondo.app.catalog.resources import Status, StoredResource, make
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.examples.demo.learn import trained
-from tondo.examples.demo.online import Materialized, serves
+from tondo.examples.demo.learn import parse_training_result
+from tondo.examples.demo.online import MaterializeStepResult, serves
 from tondo.examples.demo.report import (
     Report,
     Step,
     as_markdown,
     as_table,
-    failed,
+    failed_step,
     write_report,
 )
 from tondo.examples.demo.stage import NOVEMBER, Period
-from tondo.examples.demo.starting import Restarted
-from tondo.examples.demo.steps import Ended, Script, run_demo
-from tondo.examples.demo.verification import verified
+from tondo.examples.demo.starting import RestartStepResult
+from tondo.examples.demo.steps import DemoRunner, Ended, run_demo
+from tondo.examples.demo.verification import parse_check_result
 
 GOOD = Step("flights ingested", True, ("1,000 rows", "weather 26,115"), 2.5, {"rows": 1000})
 BAD = Step("served features verified", False, ("3 mismatches",), 1.0, {"mismatches": 3})
@@ -56,13 +56,13 @@ def test_what_proves_nothing_does_not_hold() -> None:
     """A view without entities, a comparison of nothing or with a mismatch, and no answer."""
     period = Period(NOVEMBER, NOVEMBER + 1)
     for values, held in (({"a": 3, "b": 1}, True), ({"a": 3, "b": 0}, False), ({}, False)):
-        assert Materialized(period, values, {}).held is held
+        assert MaterializeStepResult(period, values, {}).held is held
     done = {"rows": 9, "values": 90, "mismatches": 0, "differences_at_q": 2, "gap": {"p50": 1500}}
-    assert verified(done, {}).held
-    assert not verified({**done, "mismatches": 1}, {}).held
-    assert not verified({**done, "values": 0}, {}).held
-    assert Restarted(4.0, 21.0, 1, "").held
-    assert not Restarted(4.0, 21.0, 0, "503: away").held
+    assert parse_check_result(done, {}).held
+    assert not parse_check_result({**done, "mismatches": 1}, {}).held
+    assert not parse_check_result({**done, "values": 0}, {}).held
+    assert RestartStepResult(4.0, 21.0, 1, "").held
+    assert not RestartStepResult(4.0, 21.0, 0, "503: away").held
 
 
 def test_a_terminal_gets_a_table_that_fits_it() -> None:
@@ -89,13 +89,13 @@ def test_the_files_are_whole_and_say_the_same(tmp_path: Path) -> None:
 
 def test_an_error_tells_what_and_how_to_mend_it() -> None:
     """An error of ours keeps its hint; any other leaves its trace in the data, not in the text."""
-    ours = failed("x", NotFound("no such table", "Ingest it."), 1.0)
+    ours = failed_step("x", NotFound("no such table", "Ingest it."), 1.0)
     assert ours.lines == ("no such table", "Hint: Ingest it.")
     assert ours.data["trace"] == ""
     try:
         raise KeyError("gap")
     except KeyError as error:
-        other = failed("x", error, 1.0)
+        other = failed_step("x", error, 1.0)
     assert other.lines[0] == "KeyError: 'gap'"
     assert "test_demo_report" in other.data["trace"]
     assert not other.held
@@ -104,7 +104,7 @@ def test_an_error_tells_what_and_how_to_mend_it() -> None:
 def test_a_script_tells_each_step_and_ends_at_an_error() -> None:
     """Steps are told as they end; one that fails with an error is told too, and ends the script."""
     told: list[Step] = []
-    script = Script(told.append)
+    script = DemoRunner(told.append)
     assert script.run("first", lambda: Outcome(1)).rows == 1
     assert script.run("second", lambda: Outcome(2, held=False)).rows == 2
 
@@ -152,10 +152,10 @@ def job(**auc: float) -> dict[str, object]:
 
 def test_features_must_beat_the_request_alone_in_both_pairs() -> None:
     """Training holds only if history wins with and without the departure delay."""
-    assert trained(job()).held
-    assert not trained(job(arrival_delay_request_only=0.75)).held
-    assert not trained(job(arrival_delay_with_dep_delay=0.90)).held
-    lines = trained(job()).lines
+    assert parse_training_result(job()).held
+    assert not parse_training_result(job(arrival_delay_request_only=0.75)).held
+    assert not parse_training_result(job(arrival_delay_with_dep_delay=0.90)).held
+    lines = parse_training_result(job()).lines
     assert "0.7500 with features, 0.6600 from the request alone" in lines[0]
 
 
@@ -174,5 +174,5 @@ def test_served_means_steady_with_that_version(
     """A deployment serves a version once it is steady with it, of the latest generation."""
     spec = {"family": "flights.arrival_delay"}
     status = Status(observed, phase, (), {"serving": {"version": version}})
-    stored = Stored(make("Deployment", "d", spec), 3, 3, 0, 0, status)
+    stored = StoredResource(make("Deployment", "d", spec), 3, 3, 0, 0, status)
     assert serves(stored, 2) is expected

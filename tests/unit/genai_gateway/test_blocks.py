@@ -10,8 +10,8 @@ import pytest
 from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited
 from tondo.genai_gateway.money.allowance import Allowance
-from tondo.genai_gateway.money.ledger import Ask, Batch, Grant, Meter
-from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
+from tondo.genai_gateway.money.ledger import Batch, BlockRequest, Grant, Meter
+from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
 
 MINUTE, MONTH = Meter("key k", "requests", 1), Meter("project p", "usd", 1_000)
@@ -41,7 +41,7 @@ def test_a_client_that_leaves_takes_no_block_with_it() -> None:
 
         booked, go_on = asyncio.Event(), asyncio.Event()
 
-        async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
+        async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
             """A grant for each wish, when it may go on."""
             grants = await super().grant(replica, asks)
             self.booked.set()
@@ -69,7 +69,7 @@ def test_clients_are_not_told_where_the_books_are() -> None:
     """A Redis that is away is named in the log, not in the answer."""
 
     async def work() -> GatewayError:
-        ledger = RedisLedger(RedisPlace("redis://127.0.0.1:1"))
+        ledger = RedisLedger(RedisLedgerConfig("redis://127.0.0.1:1"))
         with pytest.raises(GatewayError) as caught:
             await Allowance(ledger, "r", ManualClock()).reserve("q", {MONTH: 1})
         await ledger.close()

@@ -9,7 +9,7 @@ import orjson
 import pytest
 
 from tondo.app.llm.service.trials import PolicyTrial
-from tondo.genai_gateway.guardrails.detector import PatternDetector, find_in
+from tondo.genai_gateway.guardrails.detector import PatternDetector, run_detectors
 from tondo.genai_gateway.guardrails.injection import injection_score
 from tondo.genai_gateway.guardrails.personal import personal_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
@@ -20,7 +20,7 @@ from tondo.genai_gateway.guardrails.secrets import secrets_detector
 
 def kinds(text: str) -> list[tuple[str, str]]:
     """What is found in a text: kind and words."""
-    found = find_in((personal_detector(), secrets_detector()), text)
+    found = run_detectors((personal_detector(), secrets_detector()), text)
     return [(finding.kind, text[finding.start : finding.end]) for finding in found]
 
 
@@ -142,15 +142,15 @@ def test_phrases_ignore_case_and_spacing() -> None:
         "İSTANBUL PLAN",
     )
     for text in said:
-        assert len(find_in((detector,), text)) == 1
+        assert len(run_detectors((detector,), text)) == 1
     for text in ("project falcons", "subproject falcon", "project and falcon"):
-        assert not find_in((detector,), text)
+        assert not run_detectors((detector,), text)
 
 
 def test_placeholders_are_apart_from_what_users_write() -> None:
     """A user's own placeholder is never filled with somebody's value."""
     said = "what is ANONYMIZED_EMAIL_0? mine is a@b.example"
-    vault = Vault.apart_from(said)
+    vault = Vault.for_text(said)
     name = vault.hide("EMAIL", "a@b.example")
     assert name not in said
     assert vault.restore(said) == said

@@ -9,7 +9,7 @@ from tests.support.genai_gateway.gateway_world import chat, open_test_gateway
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.guardrails.detector import Finding
-from tondo.genai_gateway.guardrails.entities import EntityDetector, beside_placeholders
+from tondo.genai_gateway.guardrails.entities import EntityDetector, exclude_placeholders
 
 MODEL = "en_core_web_sm"
 TEXT = "My name is Jane Doe, jane@example.com. Jane Doe knows Peter Smith from Berlin."
@@ -48,7 +48,7 @@ def test_a_name_beside_a_placeholder_is_one(text: str, names: list[str]) -> None
     """What stands for an address is no part of a name, and takes none along to the model."""
     whole = f"ANONYMIZED_IP_0 {text} ANONYMIZED_IP_1"
     found = Finding("PERSON", 16, 16 + len(text))
-    assert [whole[f.start : f.end] for f in beside_placeholders(found, whole)] == names
+    assert [whole[f.start : f.end] for f in exclude_placeholders(found, whole)] == names
 
 
 @pytest.mark.newest_versions

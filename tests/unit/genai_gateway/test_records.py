@@ -27,7 +27,7 @@ from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.records import audit as audit_module
 from tondo.genai_gateway.records import metrics
 from tondo.genai_gateway.records.audit import AuditFile, verify_audit
-from tondo.genai_gateway.records.record import Record, Recorded
+from tondo.genai_gateway.records.record import ExchangeRecord, RecordingLayer
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 PAID = {"server": {"input_usd_per_million": 10, "output_usd_per_million": 30}}
@@ -40,7 +40,7 @@ def recorded(
     leave_after: int | None = None,
     route: Json | None = None,
     **config: Any,
-) -> Record:
+) -> ExchangeRecord:
     """The record of one request."""
 
     async def answer(received: Received, wire: Wire) -> None:
@@ -219,28 +219,28 @@ def test_refused_requests_are_on_record(body: Json, more: Json, error: str, who:
     assert (record.outcome, record.error, record.key) == ("refused", error, who)
 
 
-def test_strangers_do_not_fill_the_disk() -> None:
+def test_unauthenticated_requests_do_not_fill_the_disk() -> None:
     """Their requests are recorded once a second, with their number."""
     kept, clock = Kept(), ManualClock()
-    gate = Recorded(None, [kept], clock)  # type: ignore[arg-type]
+    gate = RecordingLayer(None, [kept], clock)  # type: ignore[arg-type]
     for _ in range(50):
-        gate.turned_away("r", "chat", None, Unauthorized("unknown"))
+        gate.record_rejected_request("r", "chat", None, Unauthorized("unknown"))
     clock.advance(1.5)
-    gate.turned_away("r", "chat", None, Unauthorized("unknown"))
+    gate.record_rejected_request("r", "chat", None, Unauthorized("unknown"))
     assert [record.attempts for record in kept.records] == [1, 50]
 
 
 def test_a_flood_of_refusals_is_merged_and_counted_exactly(tmp_path: Path) -> None:
     """Another key keeps its own record, and what is held back is written at shutdown."""
     audit, clock = AuditFile(tmp_path / "1.jsonl"), ManualClock()
-    gate = Recorded(None, [audit], clock)  # type: ignore[arg-type]
+    gate = RecordingLayer(None, [audit], clock)  # type: ignore[arg-type]
     for _ in range(900):
         for caller in (None, None, Caller("noisy", "p")):
-            gate.turned_away("r", "chat", caller, Unauthorized("refused"))
+            gate.record_rejected_request("r", "chat", caller, Unauthorized("refused"))
         clock.advance(1)
         gate.write_due()
     for caller in (None, Caller("quiet", "p")):
-        gate.turned_away("r", "chat", caller, Unauthorized("refused"))
+        gate.record_rejected_request("r", "chat", caller, Unauthorized("refused"))
     gate.write_due(is_final=True)
     records = [
         json.loads(line)["record"] for line in (tmp_path / "1.jsonl").read_text().splitlines()

@@ -42,12 +42,19 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.errors import CannotTranslate, ConfigurationError
 from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.money.prices import Price
-from tondo.genai_gateway.money.tokens import estimated_tokens, most_tokens
+from tondo.genai_gateway.money.tokens import estimated_tokens, max_input_tokens
 from tondo.genai_gateway.surfaces.chat import ChatSurface
-from tondo.genai_gateway.upstreams.addresses import checked_base_url, may_connect
+from tondo.genai_gateway.upstreams.addresses import may_connect, validate_base_url
 from tondo.genai_gateway.upstreams.credentials import Secret, open_secret
-from tondo.genai_gateway.upstreams.dispatch import first_of
-from tondo.genai_gateway.upstreams.routing import Health, Route, Target, Timeouts, capable, order
+from tondo.genai_gateway.upstreams.dispatch import race_with_delay
+from tondo.genai_gateway.upstreams.routing import (
+    Health,
+    Route,
+    Target,
+    Timeouts,
+    eligible_targets,
+    order,
+)
 from tondo.serving.environment import serve_environment
 
 HELLO = ChatSurface().read(chat())
@@ -76,16 +83,16 @@ def test_three_failures_let_a_target_rest_longer_each_time() -> None:
     for _ in range(3):
         for _ in range(3):
             health.bad(target)
-        rests.append((health.rests_until(target) - clock.now()) / 1e6)
+        rests.append((health.paused_until(target) - clock.now()) / 1e6)
         clock.advance(rests[-1])
     assert rests == [5.0, 10.0, 20.0]
     health.bad(target, 60)
-    until = health.rests_until(target)
+    until = health.paused_until(target)
     for _ in range(3):
         health.bad(target, 1)
-    assert health.rests_until(target) >= until
+    assert health.paused_until(target) >= until
     health.good(target)
-    assert health.rests_until(target) == 0
+    assert health.paused_until(target) == 0
 
 
 def test_targets_that_cannot_are_not_asked() -> None:
@@ -95,14 +102,14 @@ def test_targets_that_cannot_are_not_asked() -> None:
     blind = Target("a", "m", lacks=frozenset({"images"}))
     short = Target("b", "m", context_tokens=10)
     able = Target("c", "m")
-    assert capable(Route("r", (blind, able)), seen) == (able,)
-    assert capable(Route("r", (blind,)), HELLO) == (blind,)
+    assert eligible_targets(Route("r", (blind, able)), seen) == (able,)
+    assert eligible_targets(Route("r", (blind,)), HELLO) == (blind,)
     with pytest.raises(CannotTranslate, match="images"):
-        capable(Route("r", (blind,)), seen)
+        eligible_targets(Route("r", (blind,)), seen)
     long = ChatSurface().read(chat("x" * 4_000))
-    assert capable(Route("r", (short, able)), long) == (able,)
+    assert eligible_targets(Route("r", (short, able)), long) == (able,)
     with pytest.raises(CannotTranslate, match="tokens"):
-        capable(Route("r", (short,)), long)
+        eligible_targets(Route("r", (short,)), long)
 
 
 def test_hedging_takes_the_first_and_drops_the_other() -> None:
@@ -124,16 +131,18 @@ def test_hedging_takes_the_first_and_drops_the_other() -> None:
 
     async def work() -> list[Any]:
         return [
-            await first_of(lambda: call("a", 5), lambda: call("b", 0), 0.01, drop),
-            await first_of(lambda: call("c", 0), lambda: call("d", 0), 0.5, drop),
-            await first_of(lambda: call("e", 0.05, True), lambda: call("f", 0.1), 0.01, drop),
+            await race_with_delay(lambda: call("a", 5), lambda: call("b", 0), 0.01, drop),
+            await race_with_delay(lambda: call("c", 0), lambda: call("d", 0), 0.5, drop),
+            await race_with_delay(
+                lambda: call("e", 0.05, True), lambda: call("f", 0.1), 0.01, drop
+            ),
         ]
 
     assert asyncio.run(work()) == ["b", "c", "f"]
     assert log == ["a cancelled"]
 
     async def both() -> str:
-        return await first_of(
+        return await race_with_delay(
             lambda: call("g", 0.02, True), lambda: call("h", 0.02, True), 0.01, drop
         )
 
@@ -173,7 +182,7 @@ def test_addresses(address: str, public: bool, private: bool) -> None:
 def test_unsafe_base_urls_are_refused(url: str) -> None:
     """Other schemes, credentials in the address, private addresses."""
     with pytest.raises(ConfigurationError):
-        checked_base_url(url, private=False)
+        validate_base_url(url, private=False)
 
 
 def test_a_name_of_a_private_address_is_not_connected_to(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -262,8 +271,8 @@ def test_the_bound_of_tokens_is_one() -> None:
     """No text has more tokens than the bound, whatever its letters."""
     for text in ("hello", "你好" * 50, "\u200b" * 30, "a b" * 100):
         request = replace(HELLO, messages=ChatSurface().read(chat(text)).messages)
-        assert most_tokens(request) >= len(text.encode())
-        assert most_tokens(EmbeddingRequest("m", (text,))) >= len(text.encode())
+        assert max_input_tokens(request) >= len(text.encode())
+        assert max_input_tokens(EmbeddingRequest("m", (text,))) >= len(text.encode())
 
 
 def test_media_count() -> None:
@@ -273,8 +282,8 @@ def test_media_count() -> None:
 
     def most(part: Part, window: int = 0) -> int:
         request = replace(HELLO, messages=(Message("user", (part,)),))
-        assert 0 < estimated_tokens(request) <= most_tokens(request)
-        return most_tokens(request, window)
+        assert 0 < estimated_tokens(request) <= max_input_tokens(request)
+        return max_input_tokens(request, window)
 
     picture, paper = Media("image", data="A" * 400_000), Media("document", data="A" * 400_000)
     assert 6_000 < most(picture) < 7_000 < 100_000 < most(paper) < 107_000

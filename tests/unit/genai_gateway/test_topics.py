@@ -12,7 +12,7 @@ from tests.support.genai_gateway.gateway_world import chat, open_test_gateway
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.guardrails.policy import read_policy
-from tondo.genai_gateway.guardrails.steps import Remembered
+from tondo.genai_gateway.guardrails.steps import FindingCache
 from tondo.genai_gateway.reading import Fields
 from tondo.genai_gateway.records.metrics import FINDINGS, MetricsRecorder
 
@@ -106,6 +106,6 @@ def test_a_side_is_written_without_quotes() -> None:
 def test_each_text_is_looked_at_once() -> None:
     """A conversation that comes back costs only its last turn; what is not used is forgotten."""
     looked: list[str] = []
-    remembered = Remembered(lambda text: looked.append(text) or len(text), most=2)
+    remembered = FindingCache(lambda text: looked.append(text) or len(text), most=2)
     assert [remembered(text) for text in ("a", "bb", "a", "ccc", "a", "bb")] == [1, 2, 1, 3, 1, 2]
     assert looked == ["a", "bb", "ccc", "bb"]

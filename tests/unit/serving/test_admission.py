@@ -199,9 +199,9 @@ def test_who_came_in_by_his_headers_is_looked_at_with_his_body() -> None:
         door, path = Door(), "/v1/models/m1/predict"
         came = [door.admission.enter(path, {b"content-length": b"100"}) for _ in range(600)]
         for _ in range(256):
-            came.pop().weighed(100).__enter__()
+            came.pop().check_cost(100).__enter__()
         with pytest.raises(OverItsShare):
-            came.pop().weighed(100)
+            came.pop().check_cost(100)
 
     on_a_loop(work)
 
@@ -213,7 +213,7 @@ def test_what_a_packed_batch_costs_is_not_held_against_short_requests() -> None:
         door, path = Door(), "/v1/models/m1/predict"
         for _ in range(9):
             packed = door.admission.enter(path, {b"content-length": b"900"})
-            packed.weighed(900_000).__enter__().end(400 * MILLISECOND)
+            packed.check_cost(900_000).__enter__().end(400 * MILLISECOND)
         door.enter("m1", 900, timeout="0.05").end(100)
         with pytest.raises(DeadlinePassed):
             door.enter("m1", 900_000, timeout="0.05")

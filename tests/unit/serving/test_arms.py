@@ -11,7 +11,7 @@ from tests.support.app.installation import wait_until
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import BODY
 from tondo.features.errors import BadInput, DeadlinePassed
-from tondo.serving.arms.evidence import Tally, merged
+from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.serving.arms.split import Assignment, Split
 from tondo.serving.models.desired import DesiredModel, DesiredState
 
@@ -114,7 +114,7 @@ def test_the_current_version_answers_for_an_arm_that_fails(replica: Any) -> None
         assert (answer["predictions"], answer["model"]["version"]) == ([2.5], 1)
     found = replica.predictor.evidence("late")
     assert found["stage"] == "1"
-    tallies = merged([found["arms"]])
+    tallies = merge_tallies([found["arms"]])
     assert (tallies["canary"].requests, tallies["canary"].failed) == (3, 3)
     assert tallies["canary"].reason == "ZeroDivisionError: division by zero"
     assert tallies["champion"] == Tally(requests=3)
@@ -149,7 +149,7 @@ def test_a_missed_deadline_counts_only_if_the_client_allowed_enough_time(
 
     replica.cache.peek("d2:2").runtime.predict = too_late
     replica.predictor.predict("late", BODY, "r")
-    tallies = merged([replica.predictor.evidence("late")["arms"]])
+    tallies = merge_tallies([replica.predictor.evidence("late")["arms"]])
     assert tallies.get("canary", Tally()).failed == failed
 
 
@@ -170,7 +170,7 @@ def test_a_shadow_scores_and_answers_nobody(replica: Any) -> None:
     wait_until(lambda: replica.log.flush().written == 2, 5, "the log")
     logged = {(row["version"], row["arm"]) for _, t in replica.sink.tables for row in t.to_pylist()}
     assert logged == {(1, "champion"), (2, "shadow")}
-    arms = merged([replica.predictor.evidence("late")["arms"]])
+    arms = merge_tallies([replica.predictor.evidence("late")["arms"]])
     assert (arms["shadow"].scores, arms["champion"].scores) == ((3.5,), (2.5,))
 
 
@@ -190,7 +190,7 @@ def test_late_and_degraded_answers_are_counted(replica: Any) -> None:
     push(replica, 2, Split("late", "s", "1", {"canary": 1.0}, late_us=1), "canary")
     replica.reader.served.substitutes[0] = "stale"
     replica.predictor.predict("late", BODY, "r")
-    tally = merged([replica.predictor.evidence("late")["arms"]])["canary"]
+    tally = merge_tallies([replica.predictor.evidence("late")["arms"]])["canary"]
     assert (tally.requests, tally.late, tally.degraded) == (1, 1, 1)
 
 
@@ -218,7 +218,7 @@ def test_a_shadow_scores_the_first_rows_of_a_large_request(replica: Any) -> None
     wait_until(lambda: "shadow" in replica.predictor.evidence("late")["arms"], 5, "a shadow")
 
     def scores() -> set[int]:
-        arms = merged([replica.predictor.evidence("late")["arms"]])
+        arms = merge_tallies([replica.predictor.evidence("late")["arms"]])
         return {len(tally.scores) for tally in arms.values()}
 
     wait_until(lambda: scores() == {32}, 5, "32 pairs of scores")

@@ -18,7 +18,7 @@ from tests.support.serving.one_write import ASK, HEAD, asked
 from tests.support.serving.surfaces_alike import INPUTS, serve
 from tests.unit.conftest import BODY
 from tondo.features.durations import MILLISECOND, SECOND
-from tondo.serving.capacity.busy import CAME, BusyLoop
+from tondo.serving.capacity.busy import ARRIVAL_KEY, BusyLoop
 from tondo.serving.web.shell import Receive, Scope, Send
 
 MS = 1_000_000
@@ -90,7 +90,7 @@ def test_a_deadline_runs_from_when_the_request_came(
     def ask(waited_ms: int) -> None:
         came = now - waited_ms * MS
         scope = {"type": "http", "method": "POST", "path": "/v2/models/late/infer",
-                 "query_string": b"", "headers": [], CAME: came}  # fmt: skip
+                 "query_string": b"", "headers": [], ARRIVAL_KEY: came}  # fmt: skip
         asyncio.run(replica.app(scope, receive, send))
 
     ask(100)
@@ -104,7 +104,7 @@ def test_a_request_says_when_it_came() -> None:
     seen: list[int] = []
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
-        seen.append(scope[CAME])
+        seen.append(scope[ARRIVAL_KEY])
         await send(HEAD)
         await send({"type": "http.response.body", "body": b"body"})
 

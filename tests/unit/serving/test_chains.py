@@ -11,7 +11,7 @@ from tests.support.result_types import mismatches
 from tests.unit.conftest import BODY
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
-from tondo.serving.openapi import predicted
+from tondo.serving.openapi import prediction_schema
 from tondo.serving.results import PredictionResponse
 
 PATH = "/v1/models/both/predict"
@@ -57,7 +57,7 @@ def test_responses_match_the_published_schemas(replica: Any, model: str) -> None
     serve(replica, {"name": "one", "model": "a"}, {"name": "two", "model": "b"})
     response = replica.replica.predictor.predict(model, BODY, "r", explain=True)
     assert not mismatches(PredictionResponse, response)
-    jsonschema.validate(response, predicted())
+    jsonschema.validate(response, prediction_schema())
 
 
 @pytest.mark.parametrize(

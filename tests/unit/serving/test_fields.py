@@ -3,7 +3,7 @@
 import pytest
 
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.fields import field, near_names, parse_time, read_fields
+from tondo.serving.inputs.fields import field, parse_time, read_fields, suggest_names
 
 NAN = float("nan")
 
@@ -104,5 +104,7 @@ def test_among_very_many_names_nobody_looks_for_a_near_miss() -> None:
 
 def test_near_names_come_first() -> None:
     """The hint names the nearest; without a near one it lists what there is."""
-    assert "flights.arrival_delay" in near_names("flights.arrival_dely", ["flights.arrival_delay"])
-    assert near_names("x", ["abc", "def"]) == "Known names: abc, def."
+    assert "flights.arrival_delay" in suggest_names(
+        "flights.arrival_dely", ["flights.arrival_delay"]
+    )
+    assert suggest_names("x", ["abc", "def"]) == "Known names: abc, def."

@@ -18,8 +18,8 @@ from tondo.serving.monitoring.drift import check
 from tondo.serving.monitoring.input_counts import (
     InputCounts,
     WatchedColumns,
-    counted_histogram,
-    histogram_in,
+    histogram_from_counts,
+    reference_histogram,
     watched_columns,
 )
 from tondo.training.package.answer import PROBABILITY, Answer
@@ -48,8 +48,8 @@ def _taken(watched: WatchedColumns, matrix: Any, scores: Any) -> dict[str, Any]:
 
 def _same(counts: Any, values: Any, bins: Bins) -> bool:
     """Whether counts are those that a monitor finds in the same values."""
-    reference = histogram_in(bins)
-    return counted_histogram(reference, counts.tolist()) == reference.count(values)
+    reference = reference_histogram(bins)
+    return histogram_from_counts(reference, counts.tolist()) == reference.count(values)
 
 
 def test_they_are_those_of_the_logged_values() -> None:
@@ -264,7 +264,7 @@ def test_rare_integers_do_not_hide_extremes(extreme: float | None) -> None:
     bins = with_codes(bins_of(training), training)
     watched = watched_columns([MatrixColumn("a", Col("a"))], Baseline({"a": bins}, {}), PROBABILITY)
     counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))
-    reference = histogram_in(bins)
-    report = check({"a": reference}, {"a": counted_histogram(reference, counts[0].tolist())})
+    reference = reference_histogram(bins)
+    report = check({"a": reference}, {"a": histogram_from_counts(reference, counts[0].tolist())})
     assert report == check({"a": reference}, {"a": reference.count(window)})
     assert bool(report.drifted) == bool(extreme)

@@ -14,7 +14,7 @@ from tests.support.asgi_client import replies
 from tests.unit.conftest import BODY, Bench
 from tondo.features.errors import DamagedData
 from tondo.serving import handler
-from tondo.serving.inputs.fields import near_names
+from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.cache import ModelMemoryMetrics
 from tondo.serving.models.desired import DesiredModel, DesiredState, NotLoaded
@@ -332,4 +332,4 @@ def test_the_log_holds_no_model(crowded: Crowded) -> None:
 def test_a_wrong_name_among_thousands_costs_nothing() -> None:
     """It is not compared with every other one, which would hold up all requests for long."""
     many = [f"team.model_{number}" for number in range(5_000)]
-    assert near_names("team.model_5001", many) == "Check the name: 5,000 others are known."
+    assert suggest_names("team.model_5001", many) == "Check the name: 5,000 others are known."

@@ -13,7 +13,7 @@ from uuid import uuid4
 import pytest
 
 from tondo.serving.capacity import cpu_affinity as own_core
-from tondo.serving.capacity.cpu_affinity import Seat, roam
+from tondo.serving.capacity.cpu_affinity import Seat, unpin_thread
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a thread stay")
 
@@ -99,7 +99,10 @@ def test_threads_started_from_the_loop_may_go_elsewhere(monkeypatch: pytest.Monk
 
     def started_while_staying() -> list[set[int]]:
         os.sched_setaffinity(0, {min(everywhere)})
-        with ThreadPoolExecutor(1, initializer=roam) as free, ThreadPoolExecutor(1) as bound:
+        with (
+            ThreadPoolExecutor(1, initializer=unpin_thread) as free,
+            ThreadPoolExecutor(1) as bound,
+        ):
             return [pool.submit(os.sched_getaffinity, 0).result() for pool in (free, bound)]
 
     with ThreadPoolExecutor(1) as thread:
@@ -107,7 +110,7 @@ def test_threads_started_from_the_loop_may_go_elsewhere(monkeypatch: pytest.Monk
 
 
 def test_threads_of_libraries_are_let_go(name: str) -> None:
-    """They know nothing of ``roam``: the loop sees to it when it looks again."""
+    """They know nothing of ``unpin_thread``: the loop sees to it when it looks again."""
     sitter, is_done = Sitter(name), threading.Event()
     sitter.looks()
     bound = sitter.thread.submit(threading.Thread, target=is_done.wait, args=(60,)).result()

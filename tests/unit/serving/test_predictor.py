@@ -16,9 +16,9 @@ from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.errors import NotFound, UnknownModel
 from tondo.serving.inputs.degradation import NONE, degradation_of
-from tondo.serving.models.model import Scored
+from tondo.serving.models.model import ScoreResult
 from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package.answer import Answer
 from tondo.training.package.own_code.process import CodeFailed
 
@@ -164,11 +164,11 @@ def test_a_key_is_logged_always_or_never(replica: Any) -> None:
     assert 0.2 < kept.count(2) / len(kept) < 0.3
 
 
-def _entry(replica: Any, carrier: str) -> Entry:
+def _entry(replica: Any, carrier: str) -> PredictionEntry:
     model = replica.predictor.model("late")
     row = {"carrier": carrier, "distance": 1.0, "hour": 1, "dest": "x"}
-    scored = Scored([0.0], [replica.reader.served], NONE)
-    return Entry("r", model.version, model.plan, [row], 0, scored, 1)
+    scored = ScoreResult([0.0], [replica.reader.served], NONE)
+    return PredictionEntry("r", model.version, model.plan, [row], 0, scored, 1)
 
 
 def test_a_flush_ends_while_records_keep_coming(replica: Any) -> None:

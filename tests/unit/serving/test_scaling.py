@@ -14,7 +14,7 @@ from tests.support.serving.scaling import Scaled
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.serving.capacity import autoscaling as scaling
 from tondo.serving.capacity.autoscaling import ByBusyTime
-from tondo.serving.capacity.busy import BUSY, BusyShare, share
+from tondo.serving.capacity.busy import BUSY, BusyShare, utilization
 from tondo.serving.errors import Overloaded
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 
@@ -81,10 +81,10 @@ def test_a_share_is_of_one_core() -> None:
     """Waiting for a store is work of the loop; what else the process does takes its processor."""
     second = SECOND * 1_000
     nothing = (0, 0, 0, 0)
-    assert share(nothing, (second, second // 2, second // 4, 0)) == 0.5
-    assert share(nothing, (second, second // 4, second // 2, 0)) == 0.5
-    assert share(nothing, (second, second, 0, second)) == 2.0
-    assert share(nothing, nothing) == 0.0
+    assert utilization(nothing, (second, second // 2, second // 4, 0)) == 0.5
+    assert utilization(nothing, (second, second // 4, second // 2, 0)) == 0.5
+    assert utilization(nothing, (second, second, 0, second)) == 2.0
+    assert utilization(nothing, nothing) == 0.0
     moments = iter([nothing, (second, second, 0, 0), (2 * second, second, 0, 0)])
     busy = BusyShare(lambda: next(moments))
     assert [busy(), busy()] == [1.0, 0.0], "since it was asked last"

@@ -14,7 +14,7 @@ import pytest
 import uvicorn
 
 from tests.unit.conftest import BODY, Bench
-from tondo.features.system.deadline import ENDLESS, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 from tondo.serving.capacity.dedicated_replicas import Place
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
@@ -40,7 +40,7 @@ class Served:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answers the usual way. Nothing of an earlier request may be in its context."""
         self.usual.append(scope["path"])
-        self.left.append((REQUEST_ID.get(), current_deadline() is ENDLESS))
+        self.left.append((REQUEST_ID.get(), current_deadline() is NO_DEADLINE))
         await self.replica.app(scope, receive, send)
 
     def exchange(self, *sent: bytes, keep_alive_s: int = 60) -> bytes:

@@ -10,7 +10,7 @@ import pytest
 from tests.support.logged import bare, kept
 from tondo.features.online import Served
 from tondo.serving.models.model import Version
-from tondo.serving.prediction_logs.records import batch, origin_of, packed, read_batch
+from tondo.serving.prediction_logs.records import batch, origin_of, pack_entry, read_batch
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 
 TABLE = "lake.predictions_x"
@@ -66,7 +66,9 @@ def test_each_type_of_answer_is_committed_apart(tmp_path: Path) -> None:
     number, lake = bare("1", {"n": 1}), KeptTable()
     scored = number.scored._replace(predictions=[{"cat": 0.25, "dog": 0.75}])
     classes = replace(number, version=Version("m", 2, answers="map<str,float>"), scored=scored)
-    earlier = msgpack.packb(astuple(origin_of(number.version, number.plan))[:8]) + packed(number)
+    earlier = msgpack.packb(astuple(origin_of(number.version, number.plan))[:8]) + pack_entry(
+        number
+    )
     for entry, records in ((number, earlier), (number, kept(number)), (classes, kept(classes))):
         columns = origin_of(entry.version, entry.plan).columns
         SpoolSink(tmp_path).write(TABLE, columns, records)
@@ -160,10 +162,10 @@ def test_batches_of_the_first_release_are_read_alike() -> None:
     plan = replace(entry.plan, outputs=("a", "b"), dtypes=("float", "float"))
     served = Served([1.5, 2.5], ["value"] * 2, ["none"] * 2, {}, is_plain=True)
     entry = replace(entry, plan=plan, scored=entry.scored._replace(served=[served]))
-    *header, ((at, values, *usual, positions),) = msgpack.unpackb(packed(entry))
+    *header, ((at, values, *usual, positions),) = msgpack.unpackb(pack_entry(entry))
     assert usual == [None, None]
     old = msgpack.packb([*header, [[at, values, served.states, served.substitutes, positions]]])
     origin = origin_of(entry.version, entry.plan)
     rows = read_batch(batch(origin, [old]))
     assert rows["states"].to_pylist() == [["value", "value"]]
-    assert rows.equals(read_batch(batch(origin, [packed(entry)])))
+    assert rows.equals(read_batch(batch(origin, [pack_entry(entry)])))

@@ -13,7 +13,7 @@ from tests.support.asgi_client import replies
 from tests.support.serving.surfaces_alike import INPUTS, LINES, SURFACES, Answered, serve
 from tests.unit.conftest import BODY
 from tondo.features.durations import MILLISECOND, SECOND
-from tondo.serving.handler import fields_in
+from tondo.serving.handler import request_field_names
 
 every_surface = pytest.mark.parametrize(
     "ask", SURFACES, ids=["json", "lines", "arrow", "v2 json", "v2 arrow", "handle"]
@@ -151,4 +151,4 @@ def test_a_caller_in_the_cluster_may_count_his_requests(replica: Any) -> None:
 )
 def test_a_log_has_the_names_of_fields(body: Any, names: list[str]) -> None:
     """Whatever was sent, and without values."""
-    assert fields_in(body) == names
+    assert request_field_names(body) == names

@@ -16,11 +16,11 @@ from tests.support.training.model_checks import prepared
 from tondo.features.errors import DamagedData
 from tondo.training import steps
 from tondo.training.declared_types import declared_type_remarks
-from tondo.training.evaluation_page.answers import details
+from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.metrics import Outcomes
 from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
 from tondo.training.package.answer import Answer
-from tondo.training.package.mlflow import file_in
+from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.validation import compare_samples
 from tondo.training.trainers.estimators.pickled import unpickled_model
 
@@ -71,7 +71,7 @@ def test_a_single_quantile_is_imported(tmp_path: Path, loss: str) -> None:
 def test_charts_leave_out_rows_without_an_answer() -> None:
     """Both NaN and infinity."""
     rows = Outcomes(np.zeros(4), np.array([1, np.nan, 3, np.inf]), None)
-    assert details(rows, VALUE)["errors"][0]["mean"] == 2
+    assert output_sections(rows, VALUE)["errors"][0]["mean"] == 2
 
 
 @pytest.mark.parametrize(
@@ -89,5 +89,5 @@ def test_a_malformed_mlmodel_is_refused(tmp_path: Path, flavours: str) -> None:
     """With a hint."""
     (tmp_path / "MLmodel").write_text(f"flavors: {flavours}")
     with pytest.raises(DamagedData, match="cannot be read") as refused:
-        file_in(tmp_path, tmp_path)
+        pack_mlflow_model(tmp_path, tmp_path)
     assert refused.value.hint

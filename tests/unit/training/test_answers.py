@@ -120,7 +120,11 @@ def test_quantiles_do_not_cross(tmp_path: Path) -> None:
     """Also where a model has learned a higher bound for the lower level, in any order of levels."""
     answer = Answer("quantiles", ("0.9", "0.1", "0.5"))
     scores = np.array([[1.0, 3.0, 2.0], [9.0, 1.0, 5.0], [4.0, 4.0, 4.0]])
-    assert answer.in_order(scores).tolist() == [[3.0, 1.0, 2.0], [9.0, 1.0, 5.0], [4.0, 4.0, 4.0]]
+    assert answer.sort_quantiles(scores).tolist() == [
+        [3.0, 1.0, 2.0],
+        [9.0, 1.0, 5.0],
+        [4.0, 4.0, 4.0],
+    ]
     assert [answer.source(scores[0], place) for place in range(3)] == [1, 0, 2]
     noise = np.random.default_rng(0).normal(size=ROWS)
     frame = frame_of(tmp_path, lambda table: pa.array(delay(table) * noise))
@@ -201,7 +205,7 @@ def test_metrics_of_known_cases() -> None:
     label = np.array([0.0, 1.0, 2.0, -1.0])
     score = np.array([[0.8, 0.1, 0.1], [0.2, 0.5, 0.3], [0.6, 0.2, 0.2], [1.0, 0.0, 0.0]])
     expected = -(np.log([0.8, 0.5, 0.2]).sum() + np.log(1e-15)) / 4
-    assert scores.log_loss_of_classes(label, score) == pytest.approx(expected)
+    assert scores.multiclass_log_loss(label, score) == pytest.approx(expected)
     assert scores.accuracy(label, score) == 0.5
     assert scores.macro_f1(label, score) == pytest.approx((2 / 4 + 1 + 0) / 3)
     assert scores.precision_and_recall(label, score, 0) == (1 / 3, 1.0)

@@ -16,7 +16,7 @@ from tondo.features import ref
 from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.compression.variants import Variant, choose, variants
-from tondo.training.dataset import Rows, TrainingFrame, read_rows
+from tondo.training.dataset import TrainingFrame, TrainingRows, read_rows
 from tondo.training.progress import Report, silent
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, TrainingJob
@@ -95,7 +95,7 @@ def test_a_student_is_small_and_fast(context: RunContext, found: Mapping[str, Va
     assert student.profile["package_bytes"] < original.profile["package_bytes"] / 3
     assert student.profile["batch_row_us"] < original.profile["batch_row_us"] / 2
     assert student.model.parameters["student_of"] == 3
-    lesson: Rows = read_rows(context.folder / "student" / "data" / "train.parquet")
+    lesson: TrainingRows = read_rows(context.folder / "student" / "data" / "train.parquet")
     assert len(lesson.label) == ROWS * 6 // 10 + 500
     assert choose(list(found.values()), LIMIT) == (
         student,

@@ -19,7 +19,7 @@ from tests.support.training.learnable_flights import (
 )
 from tondo.features.errors import BadInput
 from tondo.training.dataset import TrainingFrame, make_dataset, read_split, write_split
-from tondo.training.learnable_rows import check_left_out
+from tondo.training.learnable_rows import check_excluded_columns
 from tondo.training.spine import LABEL
 
 
@@ -88,7 +88,7 @@ def test_columns_are_left_out_by_name(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match="all of its columns"):
         make_dataset(replace(fewer, without=(*names, *fewer.without)), frame)
     with pytest.raises(BadInput, match="no column 'leg__dust'") as raised:
-        check_left_out(replace(fewer, without=("leg:dust",)), flights_plan())
+        check_excluded_columns(replace(fewer, without=("leg:dust",)), flights_plan())
     assert "leg__dest" in raised.value.hint
 
 

@@ -18,7 +18,7 @@ from tondo.training.package import (
     write_package,
 )
 from tondo.training.package.answer import Answer
-from tondo.training.package.intake import Expected, take_in, tried
+from tondo.training.package.intake import ImportSpec, ingest_model_file, verify_model_file
 from tondo.training.package.samples import PREDICTION, rows_of
 
 PLAN, FRAME = flights_plan(), flights_frame(900, seed=4)
@@ -63,7 +63,7 @@ def test_an_imported_model_scores_as_its_library(
         family="flights.arrival_delay",
         plan=PLAN,
         columns=COLUMNS,
-        model=tried(tmp_path / "theirs.json", Expected(len(COLUMNS))),
+        model=verify_model_file(tmp_path / "theirs.json", ImportSpec(len(COLUMNS))),
         objective=objective,
         answer=Answer("probability" if objective == "binary:logistic" else "value"),
         samples=FRAME,
@@ -85,4 +85,4 @@ def test_a_best_round_that_does_not_exist_is_refused(tmp_path: Path) -> None:
     booster.set_attr(best_iteration="40")
     booster.save_model(tmp_path / "odd.json")
     with pytest.raises(DamagedData, match="out of range"):
-        take_in(tmp_path / "odd.json", Expected(len(COLUMNS)))
+        ingest_model_file(tmp_path / "odd.json", ImportSpec(len(COLUMNS)))

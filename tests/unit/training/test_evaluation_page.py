@@ -14,10 +14,10 @@ from tests.support.training.learnable_flights import flights_frame
 from tests.support.training.learnt import learnt
 from tondo.features.errors import DamagedData
 from tondo.training.evaluation_page import Costs
-from tondo.training.evaluation_page.answers import details
+from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.evaluation_page.numbers import margins
 from tondo.training.evaluation_page.rendering import render
-from tondo.training.evaluation_page.thresholds import table, threshold_points
+from tondo.training.evaluation_page.thresholds import threshold_points, threshold_table
 from tondo.training.gallery import ModelVersion
 from tondo.training.metrics import Outcomes
 from tondo.training.package.answer import PROBABILITY, Answer
@@ -106,7 +106,9 @@ def test_the_marked_threshold_is_the_cheapest() -> None:
     score = np.round(random.random(200), 2)
     label = (random.random(200) < score).astype(float)
     for costs in (Costs(1, 1), Costs(1, 20), Costs(5, 1), Costs(1, 0)):
-        (best,) = (row for row in table(threshold_points(label, score), costs) if row["is_best"])
+        (best,) = (
+            row for row in threshold_table(threshold_points(label, score), costs) if row["is_best"]
+        )
         tried = [
             (label[score < t] == 1).sum() * costs.miss
             + (label[score >= t] == 0).sum() * costs.false_alarm
@@ -131,7 +133,7 @@ def test_margins_are_those_of_the_formula() -> None:
 def test_quantiles_are_counted_by_their_names() -> None:
     """One row of two is between them, and in the other they are the wrong way round."""
     rows = Outcomes(np.array([5.0, 5.0]), np.array([[9.0, 1.0], [2.0, 7.0]]))
-    found = details(rows, Answer("quantiles", ("0.9", "0.1")))
+    found = output_sections(rows, Answer("quantiles", ("0.9", "0.1")))
     assert found["coverage"] == [[0.1, 0.5], [0.9, 0.5]]
     assert found["between"] == {
         "names": ["0.1", "0.9"], "share": 0.5, "width": 1.5, "crossed": 0.5,

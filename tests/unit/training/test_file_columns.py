@@ -13,7 +13,7 @@ from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.training.package import MatrixColumn
 from tondo.training.package.file_columns import are_positions, match_columns
-from tondo.training.package.intake import Expected, named, tried
+from tondo.training.package.intake import ImportSpec, read_input_names, verify_model_file
 from tondo.training.package.runtimes import open_runtime
 
 COLUMNS = [
@@ -76,7 +76,9 @@ def test_an_onnx_model_with_an_input_for_each_column_gets_one_matrix(tmp_path: P
     graph = helper.make_graph(nodes, "model", inputs, [output], [zero])
     opset = [helper.make_opsetid("", 15)]
     onnx.save(helper.make_model(graph, opset_imports=opset, ir_version=8), tmp_path / "theirs.onnx")
-    assert named(tmp_path / "theirs.onnx") == ["v__b", "v__a"]
-    (tmp_path / "model.onnx").write_bytes(tried(tmp_path / "theirs.onnx", Expected(2)))
+    assert read_input_names(tmp_path / "theirs.onnx") == ["v__b", "v__a"]
+    (tmp_path / "model.onnx").write_bytes(
+        verify_model_file(tmp_path / "theirs.onnx", ImportSpec(2))
+    )
     rows = np.array([[5, 2], [np.nan, 1]], dtype=np.float32)
     assert open_runtime("onnx", tmp_path).predict(rows).tolist() == [3, 0]

@@ -32,10 +32,10 @@ from tondo.training.comparison import decline_remark
 from tondo.training.constant import ConstantCheck, check_against_constant
 from tondo.training.dataset import Dataset, Split, TrainingFrame, split_rows
 from tondo.training.gallery import MemoryGallery
-from tondo.training.learned_rows import LearnedRows, learned_rows
+from tondo.training.learned_rows import SeenRows, load_seen_rows
 from tondo.training.metrics import MEASURES, Outcomes, measure
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.paired import Predictions, advantage, chance_margin, groups_of
+from tondo.training.paired import Predictions, advantage, chance_margin, jackknife_groups
 from tondo.training.promotion import Hold, Promote, decide
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
@@ -177,7 +177,7 @@ def held_share(kind: str, metric: str, noise: float, runs: int, repeats: int = 1
             )
             for size in (noise, 0.5)
         )
-        groups = groups_of(model, split.table.take(rows))
+        groups = jackknife_groups(model, split.table.take(rows))
         loss = -advantage(metric, ours.metric(metric) or 0, theirs.metric(metric) or 0)
         held += loss > 0 and loss > chance_margin(metric, ours, theirs, groups, 0.01)
     return held / runs
@@ -257,8 +257,8 @@ def test_ties_earn_nothing() -> None:
     measured = scores.ndcg(labels.ravel(), predicted.ravel(), np.arange(160) // 8)
     assert measured == pytest.approx(ndcg_score(2**labels - 1, predicted))
     same = np.ones((101, 4))
-    assert scores.places(same[:2], same[:2], same).tolist() == [50, 50]
-    assert scores.places(same[:1] * np.nan, same[:1], same).tolist() == [101]
+    assert scores.item_ranks(same[:2], same[:2], same).tolist() == [50, 50]
+    assert scores.item_ranks(same[:1] * np.nan, same[:1], same).tolist() == [101]
 
 
 class Family:
@@ -271,14 +271,14 @@ class Family:
         pq.write_table(self.rows.select(["departed_at", "number"]), folder / "spine.parquet")
         self.frame = TrainingFrame(flights_plan(), (folder / "rows.parquet",), {})
 
-    def champion(self, model: CanvasModel) -> tuple[RunResult, LearnedRows]:
+    def champion(self, model: CanvasModel) -> tuple[RunResult, SeenRows]:
         """The first version, and what is known of its rows."""
         result = trained(self.folder / "champion", self.frame, model)
         about = ("set", "late", "", {}, "departed_at", False, "", {}, 2_000, "", 0)
         recorded = TrainingSet(*about, str(self.folder), model.split.bounds())
-        return result, replace(learned_rows(result.version, self.folder), training_set=recorded)
+        return result, replace(load_seen_rows(result.version, self.folder), training_set=recorded)
 
-    def challenge(self, model: CanvasModel, champion: RunResult, learned: LearnedRows) -> RunResult:
+    def challenge(self, model: CanvasModel, champion: RunResult, learned: SeenRows) -> RunResult:
         """A run against the champion."""
         clock, folder = ManualClock(5), self.folder / f"run-{len([*self.folder.iterdir()])}"
         ports = RunPorts(MemoryGallery(clock), LocalArtifacts(folder), LocalTrainer(), clock)
@@ -333,7 +333,7 @@ def test_a_champion_that_knows_all_test_rows_is_not_compared(tmp_path: Path) -> 
     )
     assert (backtest.champion, type(backtest.decision)) == (None, Hold)
     assert "was trained on all 600 test rows" in backtest.not_compared
-    imported = LearnedRows(START + MINUTE * 9_999, is_imported=True)
+    imported = SeenRows(START + MINUTE * 9_999, is_imported=True)
     assert isinstance(family.challenge(model, champion, imported).decision, Promote)
     weak = replace(model, rounds=1, parameters={"max_depth": 1})
     held = family.challenge(weak, champion, imported)

@@ -31,7 +31,13 @@ from tests.support.training.hostile_models import (
 from tondo.features.errors import BadInput, DamagedData, NotFound
 from tondo.training.package import open_runtime
 from tondo.training.package.child import ask_child
-from tondo.training.package.intake import KINDS, Expected, GivenModel, take_in, tried
+from tondo.training.package.intake import (
+    KINDS,
+    ExternalModel,
+    ImportSpec,
+    ingest_model_file,
+    verify_model_file,
+)
 from tondo.training.package.parity import decide_parity
 from tondo.training.package.runtimes.conversion import convert_to_onnx
 from tondo.training.package.runtimes.modules import Mlp
@@ -189,15 +195,15 @@ def test_a_hostile_network_is_refused(tmp_path: Path, content: bytes, why: str) 
     """Tensors run in no module that was not let in, and none larger than their file."""
     path = written(tmp_path, "model", ".safetensors", content)
     with pytest.raises(DamagedData, match=why):
-        tried(path, Expected(COLUMNS))
+        verify_model_file(path, ImportSpec(COLUMNS))
 
 
 def test_what_is_taken_in_was_tried(tmp_path: Path) -> None:
     """Whole files come out as their runtimes read them, JSON as UBJ."""
     graph = written(tmp_path, "theirs", ".onnx", whole_graph())
-    assert take_in(graph, Expected(COLUMNS)) == GivenModel("onnx", whole_graph())
+    assert ingest_model_file(graph, ImportSpec(COLUMNS)) == ExternalModel("onnx", whole_graph())
     text = written(tmp_path, "theirs", ".JSON", whole_booster().save_raw("json"))
-    assert tried(text, Expected(COLUMNS)) == NATIVE
+    assert verify_model_file(text, ImportSpec(COLUMNS)) == NATIVE
 
 
 @pytest.mark.parametrize(
@@ -225,7 +231,7 @@ def test_the_reason_of_a_refusal_is_a_sentence(
 ) -> None:
     """No stack frame, source file or other noise of a native library gets into it."""
     with pytest.raises(DamagedData) as refused:
-        take_in(written(tmp_path, "theirs", ending, content), Expected(COLUMNS))
+        ingest_model_file(written(tmp_path, "theirs", ending, content), ImportSpec(COLUMNS))
     assert refused.value.what.startswith(f"theirs{ending} was rejected: {why}")
     assert not re.search(r"\n|\[bt\]|\.so\b|\.cc:|\.h:|Error\]", refused.value.what)
     assert refused.value.hint
@@ -249,7 +255,7 @@ def test_what_no_check_foresees_ends_with_its_child(tmp_path: Path, trees: bytes
     before = os.getpid()
     greedy = next(h for h in hostile_graphs(trees) if h[0] == GREEDY)
     with pytest.raises(DamagedData, match="was rejected") as refused:
-        take_in(written(tmp_path, *greedy), Expected(COLUMNS))
+        ingest_model_file(written(tmp_path, *greedy), ImportSpec(COLUMNS))
     assert refused.value.hint
     with pytest.raises(DamagedData, match=r"crashed its process \(signal 11\)"):
         ask_child("builtins:exec", "import os; os.kill(os.getpid(), 11)")
@@ -262,12 +268,12 @@ def test_a_model_must_answer_for_missing_values(tmp_path: Path) -> None:
     """A feature may always be missing, and then NaN is no answer."""
     path = written(tmp_path, "model", ".onnx", graph_without_missing_values())
     with pytest.raises(DamagedData, match="missing values"):
-        tried(path, Expected(COLUMNS))
+        verify_model_file(path, ImportSpec(COLUMNS))
 
 
 def test_what_is_no_model_file_is_bad_input(tmp_path: Path) -> None:
     """A pickle is not opened, and a file that is not there is not found."""
     with pytest.raises(BadInput, match="not a supported type of model file"):
-        take_in(written(tmp_path, "model", ".pkl", b"cos\nsystem\n"), Expected(COLUMNS))
+        ingest_model_file(written(tmp_path, "model", ".pkl", b"cos\nsystem\n"), ImportSpec(COLUMNS))
     with pytest.raises(NotFound):
-        take_in(tmp_path / "none.ubj", Expected(COLUMNS))
+        ingest_model_file(tmp_path / "none.ubj", ImportSpec(COLUMNS))

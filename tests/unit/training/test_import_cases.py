@@ -195,7 +195,7 @@ def test_reading_a_pickle_has_limits(
     monkeypatch.setattr(pickled, "LOAD_SECONDS", 10)
     case = case_of(content, tmp_path / "m.joblib", ["items"])
     with pytest.raises(BadInput, match=words):
-        pickled.model_in(case.file, prepared(case, tmp_path)[1])
+        pickled.import_pickle(case.file, prepared(case, tmp_path)[1])
 
 
 def test_lightgbm_reads_integer_codes_as_they_are(tmp_path: Path) -> None:

@@ -28,8 +28,8 @@ from tests.support.training.output_names import LEVELS, graph
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.errors import BadInput, TondoError
 from tondo.training import custom_model, steps
-from tondo.training.missing_answers import missing_answer_remarks
-from tondo.training.package.mlflow import file_in, unpacked
+from tondo.training.missing_answers import non_finite_prediction_remarks
+from tondo.training.package.mlflow import pack_mlflow_model, unpack_model
 from tondo.training.package.onnx_models import served_outputs
 from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.own_code.main import Predictor
@@ -45,7 +45,10 @@ RECORDS = np.rec.fromarrays([[1.0, 2.0], [3.0, 4.0]], names="h,w")
 def mlflow_answers(folder: Path) -> list[Any]:
     """Imports the model in the subfolder ``saved``, and returns its answers for ROWS."""
     context, dataset, options = prepared(case_of(b"", folder / "m.pkl", [*ROWS], "value"), folder)
-    with user_errors(folder), unpacked(file_in(folder / "saved", folder)) as (file, logged):
+    with (
+        user_errors(folder),
+        unpack_model(pack_mlflow_model(folder / "saved", folder)) as (file, logged),
+    ):
         fitted = import_model_file(file, dataset, replace(options, logged=logged))
         context = replace(context, model=replace(context.model, parameters={"imported": file.name}))
         package = steps.assemble(context, dataset, fitted)
@@ -159,7 +162,7 @@ def test_nan_values_get_a_warning(tmp_path: Path, name: str, words: str) -> None
     rule = runpy.run_path(str(tmp_path / "rule.py"))["Rule"]
     package = steps.assemble(context, dataset, custom_model(rule, dataset))
     with closing(package.open_runtime()) as runtime:
-        (remark,) = missing_answer_remarks(dataset.read_by(package), runtime)
+        (remark,) = non_finite_prediction_remarks(dataset.read_by(package), runtime)
     assert words in remark
 
 

@@ -16,8 +16,8 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 from tondo.features.errors import BadInput, DamagedData
 from tondo.training.package.answer import Answer
 from tondo.training.package.class_matching import ClassOptions, match_classes
-from tondo.training.package.intake import KINDS, Expected, tried
-from tondo.training.package.mlflow import file_in
+from tondo.training.package.intake import KINDS, ImportSpec, verify_model_file
+from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.onnx_models import class_labels
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 
@@ -27,10 +27,10 @@ PLACES = np.digitize(ROWS[:, 0], [-0.5, 0.5])
 CLASSES = Answer("classes", ("early", "late", "on time"))
 
 
-def taken(folder: Path, file: Path, expected: Expected) -> Runtime:
+def taken(folder: Path, file: Path, expected: ImportSpec) -> Runtime:
     """The runtime of an imported file."""
     framework = KINDS[file.suffix]
-    (folder / FILES[framework]).write_bytes(tried(file, expected))
+    (folder / FILES[framework]).write_bytes(verify_model_file(file, expected))
     return open_runtime(framework, folder, expected.answer)
 
 
@@ -47,7 +47,7 @@ def test_classes_get_the_order_of_the_family(tmp_path: Path) -> None:
     family = Answer("classes", ("late", "on time", "early"))
     match = match_classes(class_labels(file.read_bytes()), family, ClassOptions())
     assert match is not None
-    expected = Expected(3, family, (0.0, 0.0, 0.0), classes=match.indexes)
+    expected = ImportSpec(3, family, (0.0, 0.0, 0.0), classes=match.indexes)
     found = taken(tmp_path, file, expected).predict(ROWS)
     np.testing.assert_allclose(found, theirs.predict_proba(ROWS)[:, [1, 2, 0]], atol=1e-6)
 
@@ -57,8 +57,8 @@ def test_missing_values_are_filled_if_the_model_cannot_read_them(tmp_path: Path)
     theirs = LinearRegression().fit(ROWS, ROWS @ [1.0, 2.0, 3.0])
     file = saved(tmp_path / "theirs.onnx", theirs)
     with pytest.raises(DamagedData, match="--fill median"):
-        tried(file, Expected(3, Answer("value")))
-    runtime = taken(tmp_path, file, Expected(3, Answer("value"), (10.0, 20.0, 30.0)))
+        verify_model_file(file, ImportSpec(3, Answer("value")))
+    runtime = taken(tmp_path, file, ImportSpec(3, Answer("value"), (10.0, 20.0, 30.0)))
     rows = np.array([[np.nan, 1, 1], [1, 1, np.nan]], dtype=np.float32)
     np.testing.assert_allclose(runtime.predict(rows), [15.0, 93.0], rtol=1e-5)
 
@@ -68,11 +68,11 @@ def test_a_model_of_labels_returns_probabilities(tmp_path: Path) -> None:
     trees = {"objective": "multi:softmax", "num_class": 3}
     booster = xgboost.train(trees, xgboost.DMatrix(ROWS, label=PLACES), 5)
     booster.save_model(tmp_path / "theirs.json")
-    found = taken(tmp_path, tmp_path / "theirs.json", Expected(3, CLASSES)).predict(ROWS)
+    found = taken(tmp_path, tmp_path / "theirs.json", ImportSpec(3, CLASSES)).predict(ROWS)
     assert found.shape == (200, 3)
     np.testing.assert_array_equal(found.argmax(axis=1), booster.predict(xgboost.DMatrix(ROWS)))
     with pytest.raises(DamagedData, match="returns 3 numbers for a row, but a value output has 1"):
-        tried(tmp_path / "theirs.json", Expected(3, Answer("value")))
+        verify_model_file(tmp_path / "theirs.json", ImportSpec(3, Answer("value")))
 
 
 def test_codes_of_unknown_meaning_are_refused(tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ def test_codes_of_unknown_meaning_are_refused(tmp_path: Path) -> None:
     trees = xgboost.train({}, xgboost.DMatrix(rows, label=PLACES == 1, **kinds), 2)
     trees.save_model(tmp_path / "theirs.ubj")
     with pytest.raises(DamagedData, match="does not store the category names"):
-        tried(tmp_path / "theirs.ubj", Expected(2))
+        verify_model_file(tmp_path / "theirs.ubj", ImportSpec(2))
 
 
 def test_a_folder_of_mlflow_names_its_file(tmp_path: Path) -> None:
@@ -92,19 +92,19 @@ def test_a_folder_of_mlflow_names_its_file(tmp_path: Path) -> None:
     scratch.mkdir()
     described = folder / "MLmodel"
     described.write_text("flavors:\n  python_function: {}\n  xgboost: {data: model.ubj}\n")
-    assert file_in(folder, scratch) == folder / "model.ubj"
+    assert pack_mlflow_model(folder, scratch) == folder / "model.ubj"
     described.write_text("flavors:\n  sklearn: {pickled_model: model.skops}\n")
-    assert file_in(folder, scratch) == folder / "model.skops"
+    assert pack_mlflow_model(folder, scratch) == folder / "model.skops"
     described.write_text("flavors:\n  python_function: {}\n  pytorch: {}\n")
-    with ZipFile(file_in(folder, scratch)) as packed:
+    with ZipFile(pack_mlflow_model(folder, scratch)) as packed:
         assert packed.namelist() == ["MLmodel"]
     described.write_text("flavors:\n  spark: {}\n")
     with pytest.raises(BadInput, match="cannot call: spark"):
-        file_in(folder, scratch)
+        pack_mlflow_model(folder, scratch)
     described.write_text("flavors:\n  onnx: {data: ../model.onnx}\n")
     with pytest.raises(DamagedData, match="outside of its folder"):
-        file_in(folder, scratch)
+        pack_mlflow_model(folder, scratch)
     shutil.rmtree(folder)
     folder.mkdir()
     with pytest.raises(BadInput, match="not an MLflow model folder"):
-        file_in(folder, scratch)
+        pack_mlflow_model(folder, scratch)

@@ -17,7 +17,7 @@ from tests.support.features.online_world import Store
 from tests.support.training.generated_models import ELEMENT_TYPES, Case, weighted_sum
 from tests.support.training.import_cases import OWN, case_of, refusal, served
 from tests.support.training.model_checks import imported, in_a_batch, over_http, table_of
-from tondo.app.cluster.service.replica import Loader
+from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.features.system.clock import SystemClock
@@ -129,7 +129,7 @@ def test_predictions_refuse_values_that_would_change(
         AssertionError, match=f"items has {value}"
     ):  # the body of the error response
         over_http(package, [{"items": value}])
-    loader = Loader(Store(), Store(), SystemClock(), cache_us=0, shared_us=0)
+    loader = ReplicaLoader(Store(), Store(), SystemClock(), cache_us=0, shared_us=0)
     model = loader.model(DesiredModel("m", 1, str(package.path), package.digest))
     for name in ("features", "form__items"):
         with pytest.raises(BadInput, match=f"items has {value}"):

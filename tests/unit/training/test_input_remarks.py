@@ -29,9 +29,9 @@ from tondo.training import custom_model, steps
 from tondo.training.dataset import make_dataset
 from tondo.training.package.columns import compile_table
 from tondo.training.package.input_remarks import position_remark
-from tondo.training.package.mlflow import file_in
-from tondo.training.trainers.estimators.gaps import filled
-from tondo.training.trainers.estimators.imported import load_here, reading
+from tondo.training.package.mlflow import pack_mlflow_model
+from tondo.training.trainers.estimators.gaps import impute_missing
+from tondo.training.trainers.estimators.imported import load_in_process, select_inputs
 from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
 from tondo.training.trainers.estimators.readers import input_names_of
 from tondo.training.trainers.given import file_model
@@ -51,7 +51,7 @@ def remark_of(model: Any, file: Path, fields: list[str]) -> str:
     _, dataset, options = prepared(case_of(model, file, fields, "value"), file.parent)
     if is_pickle(file):
         return unpickled_model(file, dataset, options).remark
-    return file_model(file, dataset, options, load=load_here).remark
+    return file_model(file, dataset, options, load=load_in_process).remark
 
 
 def trees(suffix: str, rows: Any) -> Any:
@@ -68,7 +68,7 @@ def test_inputs_without_names_are_listed(tmp_path: Path, suffix: str, has_names:
     rows = OWN[FIELDS] if has_names else OWN[FIELDS].to_numpy(np.float32)
     if suffix == ".mlflow":
         save_function(tmp_path, lambda rows: rows.sum(axis=1), rows)
-        model = file_in(tmp_path / "saved", tmp_path).read_bytes()
+        model = pack_mlflow_model(tmp_path / "saved", tmp_path).read_bytes()
     elif suffix != ".onnx":
         model = trees(suffix, rows)
     elif has_names:
@@ -137,7 +137,7 @@ def test_catboost_and_statsmodels_are_matched_by_name(
 ) -> None:
     """Except for the names that statsmodels makes up."""
     _, dataset, _ = prepared(case_of(b"", tmp_path / "m.pkl", FIELDS, "value"), tmp_path)
-    inputs = reading(dataset, input_names_of(model), None).inputs
+    inputs = select_inputs(dataset, input_names_of(model), None).inputs
     assert [name for c in inputs for name in c.expr.names()] == [f"form__{n}" for n in order]
 
 
@@ -177,6 +177,6 @@ def test_the_median_takes_the_place_of_nan_too(tmp_path: Path) -> None:
     """That is how json.dumps writes a gap of pandas."""
     model = Ridge().fit(OWN[["price"]], OWN.price)
     _, dataset, _ = prepared(case_of(model, tmp_path / "m.joblib", ["price"], "value"), tmp_path)
-    [column] = filled(dataset, {dataset.columns[0].name: 7.0}).columns
+    [column] = impute_missing(dataset, {dataset.columns[0].name: 7.0}).columns
     rows = pa.table({column.expr.names()[0]: [1.0, None, np.nan]})
     assert compile_table(dataset.plan, [column])(rows).ravel().tolist() == [1, 7, 7]

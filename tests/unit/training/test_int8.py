@@ -15,7 +15,7 @@ from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.structure import check_structure
 from tondo.training.package.structure.tensors import Architecture
-from tondo.training.trainers.networks import quantized
+from tondo.training.trainers.networks import quantize_network
 from tondo.training.trainers.port import FittedModel
 
 TEXT = {"columns": 8, "words": 5_000, "width": 320, "heads": 4, "inner": 1_280, "layers": 1}
@@ -41,7 +41,7 @@ def test_a_large_network_keeps_its_scores(
     rows = random.integers(0, 5_000, (70, 8)).astype(np.float32)
     rows[random.random(rows.shape) < 0.3] = np.nan
     large = made(module, arguments)
-    small = quantized(large)
+    small = quantize_network(large)
     assert len(small.model) < len(large.model) / 3.5
     for name, fitted in (("small", small), ("large", large)):
         path = tmp_path / name / FILES["torch"]
@@ -60,4 +60,4 @@ def test_a_large_network_keeps_its_scores(
 def test_a_small_network_stays_as_it_is() -> None:
     """It would only become slower."""
     with pytest.raises(BadInput, match="no layer of the network has 1,048,576 weights"):
-        quantized(made("mlp", {"columns": 8, "hidden": [64, 32]}))
+        quantize_network(made("mlp", {"columns": 8, "hidden": [64, 32]}))

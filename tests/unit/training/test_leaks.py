@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from sklearn import datasets
 
-from tondo.training.leaks import leak
+from tondo.training.leaks import describe_leak
 
 ROWS = 2_000
 RANDOM = np.random.default_rng(3)
@@ -37,16 +37,18 @@ PLANTED = {
 def test_a_planted_leak_is_found(name: str) -> None:
     """By its values, or by whether it is filled in."""
     outcome, values = PLANTED[name]
-    assert "of the outcome" in leak("it", values.astype(float), outcome[:, None].astype(float))
+    assert "of the outcome" in describe_leak(
+        "it", values.astype(float), outcome[:, None].astype(float)
+    )
 
 
 def test_an_id_that_grows_with_the_outcome_is_found() -> None:
     """As in a table that was put together class by class; in another order it says nothing."""
     ids, outcome = np.arange(ROWS, dtype=float), np.sort(HAPPENED)[:, None].astype(float)
-    assert "differs in every row" in leak(
+    assert "differs in every row" in describe_leak(
         "id", ids, outcome + 0.5 * RANDOM.random((ROWS, 1)), is_id=True
     )
-    assert leak("id", ids, HAPPENED[:, None].astype(float), is_id=True) == ""
+    assert describe_leak("id", ids, HAPPENED[:, None].astype(float), is_id=True) == ""
 
 
 @pytest.mark.parametrize(
@@ -59,6 +61,6 @@ def test_good_columns_are_no_leaks(load: Callable[..., tuple[np.ndarray, np.ndar
     outcome = (
         target[:, None] if load is datasets.load_diabetes else target[:, None] == np.unique(target)
     )
-    assert [leak("it", column, outcome.astype(float)) for column in table.T] == [""] * table.shape[
-        1
-    ]
+    assert [describe_leak("it", column, outcome.astype(float)) for column in table.T] == [
+        ""
+    ] * table.shape[1]

@@ -16,7 +16,7 @@ from tests.support.training.learnable_flights import flights_model
 from tondo.features.offline.splits import is_in_split
 from tondo.features.offline.training_set import TrainingSet
 from tondo.training.canvas import RandomSplit
-from tondo.training.learned_rows import LearnedRows
+from tondo.training.learned_rows import SeenRows
 
 RANDOM = np.random.default_rng(0)
 ROWS = pd.DataFrame(
@@ -29,7 +29,7 @@ def judged(folder: Path, old: str, new: str, kept: list[str], now: Any = ROWS) -
     before, after = RandomSplit(old, test=0.4), RandomSplit(new, test=0.4, seed=1)
     pq.write_table(pa.table(ROWS[sorted({old, *kept})]), folder / "spine.parquet")
     about = ("set", "late", "", {}, "at", False, "", {}, len(ROWS), "", 0)
-    champion = LearnedRows(training_set=TrainingSet(*about, str(folder), before.bounds()))
+    champion = SeenRows(training_set=TrainingSet(*about, str(folder), before.bounds()))
     learned = ROWS[~is_in_split(pa.table(ROWS), "at", before.bounds()["test"])]
     test = now[is_in_split(pa.table(now), "at", after.bounds()["test"])].reset_index(drop=True)
     mask, is_certain = champion.among(

@@ -18,8 +18,8 @@ from tests.support.training.import_cases import FAMILY, LATE, ONE_HOT, OWN, as_t
 from tests.support.training.model_checks import in_a_batch, prepared, table_of
 from tondo.features.errors import BadInput
 from tondo.training import steps
-from tondo.training.package.mlflow import Logged, file_in, unpacked
-from tondo.training.trainers.estimators.imported import load_here
+from tondo.training.package.mlflow import MlflowSettings, pack_mlflow_model, unpack_model
+from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
 from tondo.training.trainers.given import file_model
 
@@ -36,14 +36,14 @@ def check_parity(folder: Path, flavour: str, model: Any, params: Any = None, **o
     getattr(mlflow, flavour).save_model(
         model, folder / "saved", signature=signature, pip_requirements=[], **options
     )
-    with unpacked(file_in(folder / "saved", folder)) as (file, logged):
+    with unpack_model(pack_mlflow_model(folder / "saved", folder)) as (file, logged):
         case = Case([], ["items"], FAMILY.assign(y=FAMILY["items"] * 1.5), "value", file=file)
         context, dataset, how = prepared(case, folder)
         how = replace(how, logged=logged)
         if is_pickle(file):
             fitted = unpickled_model(file, dataset, how)
         else:
-            fitted = file_model(file, dataset, how, load=load_here)
+            fitted = file_model(file, dataset, how, load=load_in_process)
     assert "stopped early" not in fitted.remark
     package = steps.assemble(context, dataset, fitted)
     expected = mlflow.pyfunc.load_model(folder / "saved").predict(ROWS.astype(float))
@@ -87,7 +87,7 @@ def test_floats_do_not_stand_in_for_integers(tmp_path: Path) -> None:
     case = case_of(model, tmp_path / "m.joblib", ["price"], "value")
     case.rows["y"] = case.rows["price"] = FAMILY["items"].astype(float)
     _, dataset, options = prepared(case, tmp_path)
-    options = replace(options, logged=Logged(("price",), {"price": "long"}))
+    options = replace(options, logged=MlflowSettings(("price",), {"price": "long"}))
     with pytest.raises(BadInput, match="signature has integers for price"):
         unpickled_model(case.file, dataset, options)
 

@@ -16,7 +16,7 @@ from sklearn.preprocessing import FunctionTransformer, OneHotEncoder
 
 from tests.support.training.import_cases import LATE, OWN, TREES, case_of, served
 from tests.support.training.model_checks import prepared
-from tondo.training.trainers.estimators.opaque import trusting_probes
+from tondo.training.trainers.estimators.opaque import trust_probes
 from tondo.training.trainers.estimators.pickled import unpickled_model
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
@@ -82,5 +82,5 @@ def test_a_rebuild_converts_as_the_earlier_release_did(tmp_path: Path) -> None:
     """Otherwise the version would get another digest."""
     case = case_of(with_function(canonical), tmp_path / "m.joblib", ["city"])
     _, dataset, options = prepared(case, tmp_path)
-    with trusting_probes(True):
+    with trust_probes(True):
         assert unpickled_model(case.file, dataset, options).framework == "onnx"

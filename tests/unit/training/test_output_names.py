@@ -28,14 +28,14 @@ from tondo.features.errors import BadInput
 from tondo.training import custom_model, steps
 from tondo.training.evaluation_page.remarks import remarks
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.mlflow import Logged, file_in, unpacked
+from tondo.training.package.mlflow import MlflowSettings, pack_mlflow_model, unpack_model
 from tondo.training.package.output_matching import OutputOptions, match_outputs
 from tondo.training.package.runtimes import FILES, open_runtime
-from tondo.training.trainers.estimators.imported import load_here
+from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import unpickled_model
 from tondo.training.trainers.given import file_model
 from tondo.training.trainers.importing import import_model_file
-from tondo.training.trainers.named_outputs import rebuilding, with_named_columns
+from tondo.training.trainers.named_outputs import rebuild_mode, with_named_columns
 
 FRAUD = {"": col("status") == "fraud"}
 PRICE = {"": col("price")}
@@ -111,7 +111,9 @@ def test_onnx_serves_the_named_output_or_asks(tmp_path: Path) -> None:
         ("price", OutputOptions(PRICE)),
         ("upper", OutputOptions(PRICE, ("upper",))),
     ):
-        fitted = file_model(case.file, dataset, replace(options, outputs=outputs), load=load_here)
+        fitted = file_model(
+            case.file, dataset, replace(options, outputs=outputs), load=load_in_process
+        )
         (expected,) = onnxruntime.InferenceSession(content).run([name], {"x": rows})
         assert scores(fitted, VALUE, rows, tmp_path).tolist() == expected.ravel().tolist()
         assert f"it serves the output {name}" in fitted.remark
@@ -127,7 +129,7 @@ def test_a_chosen_column_of_a_classifier_is_served_as_it_is(tmp_path: Path) -> N
     case = case_of(content, tmp_path / "m.onnx", ["items"])
     _, dataset, options = prepared(case, tmp_path)
     options = replace(options, outputs=OutputOptions(FRAUD, ("sfraud",)))
-    fitted = file_model(case.file, dataset, options, load=load_here)
+    fitted = file_model(case.file, dataset, options, load=load_in_process)
     expected = model.predict_proba(rows)[:, 0]
     np.testing.assert_allclose(scores(fitted, PROBABILITY, rows, tmp_path), expected, atol=1e-5)
 
@@ -167,7 +169,7 @@ def test_tensors_and_outputs_of_a_signature_are_names(tmp_path: Path) -> None:
     flavors = {"sklearn": {"pickled_model": "model.pkl"}}
     (tmp_path / "MLmodel").write_text(yaml.dump({"flavors": flavors, "signature": signature}))
     (tmp_path / "model.pkl").touch()
-    with unpacked(file_in(tmp_path, tmp_path)) as (_, logged):
+    with unpack_model(pack_mlflow_model(tmp_path, tmp_path)) as (_, logged):
         assert (logged.columns, logged.outputs) == (("n", "b", "a"), ("h", "w"))
 
 
@@ -180,13 +182,15 @@ def test_targets_follow_the_output_signature(tmp_path: Path) -> None:
     _, dataset, options = prepared(case, tmp_path)
     dataset = replace(dataset, answer=TARGETS)
     fitted = import_model_file(
-        case.file, dataset, replace(options, logged=Logged(outputs=("h", "w")))
+        case.file, dataset, replace(options, logged=MlflowSettings(outputs=("h", "w")))
     )
     expected = model.predict(rows)[:, ::-1]
     np.testing.assert_allclose(scores(fitted, TARGETS, rows, tmp_path), expected, atol=1e-4)
     assert "by position" not in fitted.remark
     with pytest.raises(BadInput, match="the outputs a, b"):
-        import_model_file(case.file, dataset, replace(options, logged=Logged(outputs=("a", "b"))))
+        import_model_file(
+            case.file, dataset, replace(options, logged=MlflowSettings(outputs=("a", "b")))
+        )
 
 
 CLASSES = """
@@ -226,7 +230,7 @@ def test_the_columns_of_a_class_are_matched_with_the_label(tmp_path: Path) -> No
     assert with_named_columns(synonym, dataset, options).model == synonym.model
     with pytest.raises(BadInput, match="probability of another class"):
         with_named_columns(negative, dataset, options)
-    with rebuilding():
+    with rebuild_mode():
         assert with_named_columns(negative, dataset, options).model == negative.model
 
 

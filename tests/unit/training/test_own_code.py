@@ -22,7 +22,7 @@ from tests.support.training.trained import trained
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput, DamagedData, DeadlinePassed
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.deadline import ENDLESS, Deadline, set_deadline
+from tondo.features.system.deadline import NO_DEADLINE, Deadline, set_deadline
 from tondo.features.system.request_caller import CALLER
 from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
@@ -164,16 +164,16 @@ def test_requests_are_answered_together_within_a_time(
     runtime: OwnCodeRuntime, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Two rows fit into 50 ms if each takes 20. The model answers the size of its batch."""
-    predict, rows_done = runtime._desk.process.predict, 0
+    predict, rows_done = runtime._worker.process.predict, 0
 
     def slow_predict(matrix: Any) -> Any:
         nonlocal rows_done
         if rows_done == 0:
-            wait_until(lambda: runtime._desk._calls.qsize() == 20, 60, "all requests are queued")
+            wait_until(lambda: runtime._worker._calls.qsize() == 20, 60, "all requests are queued")
         rows_done += len(matrix)
         return predict(matrix)
 
-    monkeypatch.setattr(runtime._desk.process, "predict", slow_predict)
+    monkeypatch.setattr(runtime._worker.process, "predict", slow_predict)
     clock = SimpleNamespace(perf_counter=lambda: 0.02 * rows_done, monotonic=time.monotonic)
     monkeypatch.setattr("tondo.training.package.own_code.runtime.time", clock)
     with ThreadPoolExecutor(21) as clients:
@@ -183,10 +183,10 @@ def test_requests_are_answered_together_within_a_time(
 
 def test_a_process_that_leaks_is_replaced(runtime: OwnCodeRuntime) -> None:
     """At the latest after its answer."""
-    before: Any = runtime._desk.process
+    before: Any = runtime._worker.process
     with suppress(ProcessEnded):
         runtime.predict(row(1004))
-    while runtime._desk.process is before:
+    while runtime._worker.process is before:
         runtime.predict(row(0))
     assert runtime.predict(row(9))[0] == pytest.approx(0.45)
     assert runtime.own_bytes() < 400_000_000
@@ -200,7 +200,7 @@ def test_a_deadline_ends_the_wait(runtime: OwnCodeRuntime) -> None:
         with pytest.raises(DeadlinePassed):
             runtime.predict(row(1003))
     finally:
-        set_deadline(ENDLESS)
+        set_deadline(NO_DEADLINE)
 
 
 def _predict_as(caller: int, runtime: OwnCodeRuntime, late: float) -> Any:
@@ -217,29 +217,29 @@ def test_a_caller_that_keeps_ending_the_process_gets_its_own(runtime: OwnCodeRun
             with pytest.raises(ProcessEnded):
                 client.submit(_predict_as, 2, runtime, 1002).result()
         client.submit(_predict_as, 1, runtime, 0).result()
-        shared = runtime._desk.process
+        shared = runtime._worker.process
         with pytest.raises(ProcessEnded):
             client.submit(_predict_as, 2, runtime, 1002).result()
         for caller in (1, 2):
             assert client.submit(_predict_as, caller, runtime, 9).result()[0] == pytest.approx(0.45)
-        assert runtime._desk.process is shared
+        assert runtime._worker.process is shared
 
 
 def test_a_check_does_not_count_the_wait_for_other_requests(
     runtime: OwnCodeRuntime, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise one caller's slow requests would make a healthy model look slow."""
-    predict, seconds, is_busy = runtime._desk.process.predict, 0.0, Event()
+    predict, seconds, is_busy = runtime._worker.process.predict, 0.0, Event()
 
     def timed_predict(matrix: Any) -> Any:
         nonlocal seconds
         if matrix[0, 0] == 9:
             is_busy.set()
-            wait_until(lambda: runtime._desk._calls.qsize() == 2, 60, "both are queued")
+            wait_until(lambda: runtime._worker._calls.qsize() == 2, 60, "both are queued")
         seconds += matrix[:, 0].sum()
         return predict(matrix)
 
-    monkeypatch.setattr(runtime._desk.process, "predict", timed_predict)
+    monkeypatch.setattr(runtime._worker.process, "predict", timed_predict)
     clock = SimpleNamespace(perf_counter=lambda: seconds, monotonic=time.monotonic)
     monkeypatch.setattr("tondo.training.package.own_code.runtime.time", clock)
     with ThreadPoolExecutor(2) as clients:
@@ -253,19 +253,19 @@ def test_queued_requests_are_answered_before_the_process_ends(
     runtime: OwnCodeRuntime, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A request that shared a batch with the order to close used to wait until its deadline."""
-    predict, is_busy, is_closed = runtime._desk.process.predict, Event(), Event()
+    predict, is_busy, is_closed = runtime._worker.process.predict, Event(), Event()
 
     def held_predict(matrix: Any) -> Any:
         is_busy.set()
         assert is_closed.wait(60)
         return predict(matrix)
 
-    monkeypatch.setattr(runtime._desk.process, "predict", held_predict)
-    runtime._desk._batch_seconds = 1e6
-    first, second = (_Call(row(late), 0, ENDLESS) for late in (0, 9))
-    runtime._desk.put(first)
+    monkeypatch.setattr(runtime._worker.process, "predict", held_predict)
+    runtime._worker._batch_seconds = 1e6
+    first, second = (_Call(row(late), 0, NO_DEADLINE) for late in (0, 9))
+    runtime._worker.put(first)
     assert is_busy.wait(60)
-    runtime._desk.put(second)
+    runtime._worker.put(second)
     runtime.close()
     is_closed.set()
     assert second.scores.result(20)[0] == pytest.approx(0.45)
@@ -275,7 +275,7 @@ def test_nothing_outlives_the_model(made: RunResult) -> None:
     """Neither its process nor those that its code has started."""
     opened: Any = made.package.open_runtime()
     opened.predict(row(1005))
-    group = opened._desk.process._process.pid
+    group = opened._worker.process._process.pid
     assert os.getpgid(group) == group
     opened.close()
     for _ in range(200):

@@ -30,7 +30,7 @@ from tondo.training import fit_sklearn
 from tondo.training.dataset import Dataset
 from tondo.training.package import Package
 from tondo.training.package.own_code.values import frame_of_values
-from tondo.training.trainers.estimators.pickled import model_in
+from tondo.training.trainers.estimators.pickled import import_pickle
 
 
 def words(**options: Any) -> Any:
@@ -166,7 +166,7 @@ def test_a_pipeline_answers_as_in_its_own_library(
 
 
 @pytest.mark.parametrize("columns", [NUMBERS, slice(0, 4)], ids=["by name", "by place"])
-def test_missing_numbers_become_medians_where_nothing_else_can_answer(
+def test_missing_numbers_are_filled_with_medians_only_where_needed(
     dataset: Dataset, many: pa.Table, tmp_path: Path, columns: Any
 ) -> None:
     """A pipeline without an imputer can learn from whole rows, but requests lack some numbers."""
@@ -198,7 +198,7 @@ def test_a_given_pipeline_without_an_imputer_gets_medians_too(
     columns = make_column_transformer((preprocessing.StandardScaler(), [LATE]))
     estimator = make_pipeline(columns, logistic()).fit(rows, rows[DISTANCE] > 900)
     joblib.dump(estimator, tmp_path / "given.pkl")
-    fitted = model_in(tmp_path / "given.pkl", dataset)
+    fitted = import_pickle(tmp_path / "given.pkl", dataset)
     assert (fitted.framework, LATE in fitted.remark) == ("onnx", True)
     package = packaged(tmp_path, dataset, fitted)
     assert np.isfinite(package.open_runtime().predict(package.prepare_table(many))).all()

@@ -18,7 +18,7 @@ from tondo.training import Gates, RandomSplit, Spine, steps
 from tondo.training.dataset import Split, TrainingFrame, read_rows, write_split
 from tondo.training.promotion import Hold
 from tondo.training.trainers.resumable import local_trainer
-from tondo.training.training_rows import combined
+from tondo.training.training_rows import concat_splits
 
 ROWS = 1_000
 AGE = np.arange(ROWS)[::-1]
@@ -106,7 +106,7 @@ def test_weights_stay_with_their_rows_in_each_shard(tmp_path):
 def test_groups_of_two_splits_stay_apart():
     """Each split numbers its groups from 0."""
     split = Split(pa.table({"x": [1, 2, 3]}), np.zeros((3, 1)), np.zeros(3), np.array([0, 0, 1]))
-    assert combined(split, split).group.tolist() == [0, 0, 1, 2, 2, 3]
+    assert concat_splits(split, split).group.tolist() == [0, 0, 1, 2, 2, 3]
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ import pytest
 from tests.support.training.pipelines import NUMBERS, dataset, packaged
 from tondo.features.errors import BadInput
 from tondo.training.dataset import Dataset
-from tondo.training.package.mlflow import file_in
+from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.own_code.process import CodeFailed
-from tondo.training.trainers.estimators.pickled import model_in
+from tondo.training.trainers.estimators.pickled import import_pickle
 
 __all__ = ["dataset"]
 SAVE = f"""
@@ -73,14 +73,14 @@ def saved(folder: Path, kind: str) -> tuple[Path, str]:
     command = [sys.executable, "-W", "ignore", "-c", SAVE, kind, str(folder / "model")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    return file_in(folder / "model", folder), done.stdout
+    return pack_mlflow_model(folder / "model", folder), done.stdout
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["tensor", "names"])
 def test_a_saved_model_is_served(dataset: Dataset, tmp_path: Path, kind: str) -> None:
     """Whatever it reads: a tensor with all numbers, or columns by their names."""
-    package = packaged(tmp_path, dataset, model_in(saved(tmp_path, kind)[0], dataset))
+    package = packaged(tmp_path, dataset, import_pickle(saved(tmp_path, kind)[0], dataset))
     rows = dataset.validate.table.drop_null()
     expected = dataset.frame("validate")[NUMBERS].dropna().sum(axis=1) / 1e4
     scores = package.open_runtime().predict(package.prepare_table(rows))
@@ -91,7 +91,7 @@ def test_a_saved_model_is_served(dataset: Dataset, tmp_path: Path, kind: str) ->
 @pytest.mark.thorough
 def test_answers_that_are_no_numbers_are_refused(dataset: Dataset, tmp_path: Path) -> None:
     """With the way that works: a class that makes numbers of them."""
-    fitted = model_in(saved(tmp_path, "texts")[0], dataset)
+    fitted = import_pickle(saved(tmp_path, "texts")[0], dataset)
     with pytest.raises(CodeFailed, match="custom_model"):
         packaged(tmp_path, dataset, fitted)
 
@@ -99,7 +99,7 @@ def test_answers_that_are_no_numbers_are_refused(dataset: Dataset, tmp_path: Pat
 @pytest.mark.thorough
 def test_classes_are_no_probabilities(dataset: Dataset, tmp_path: Path) -> None:
     """MLflow calls a classifier's ``predict``, which answers 0 or 1."""
-    fitted = model_in(saved(tmp_path, "classes")[0], dataset)
+    fitted = import_pickle(saved(tmp_path, "classes")[0], dataset)
     with pytest.raises(BadInput, match="only returns 0 or 1"):
         packaged(tmp_path, dataset, fitted)
 
@@ -108,7 +108,7 @@ def test_classes_are_no_probabilities(dataset: Dataset, tmp_path: Path) -> None:
 def test_a_pipeline_of_transformers_reads_the_text(dataset: Dataset, tmp_path: Path) -> None:
     """Its answer is the probability of the second label, whichever is the likelier one."""
     file, printed = saved(tmp_path, "labels")
-    package = packaged(tmp_path, dataset, model_in(file, dataset))
+    package = packaged(tmp_path, dataset, import_pickle(file, dataset))
     table = dataset.validate.table.drop_null()
     scores = package.open_runtime().predict(package.prepare_table(table))
     expected = dict(zip(("BOS", "ORD"), map(float, printed.split()), strict=True))

@@ -25,7 +25,7 @@ from tondo.app.monitoring.service.drift import compare_rows
 from tondo.features import col, when
 from tondo.features.errors import BadInput
 from tondo.training.dataset import make_dataset
-from tondo.training.trainers.estimators.imported import imported_model
+from tondo.training.trainers.estimators.imported import import_estimator
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
 FLAG = next(name for name, kind in TYPES.items() if kind in (bool, "bool"))
@@ -59,14 +59,14 @@ def test_the_printed_columns_give_the_answers_of_the_library(
     context, dataset, options = prepared(case, tmp_path)
     if fitted_on is None:
         assert (
-            f"reads {name}, but no tested value" in imported_model(model, dataset, options).remark
+            f"reads {name}, but no tested value" in import_estimator(model, dataset, options).remark
         )
         return
     with pytest.raises(BadInput, match="another spelling") as refused:
-        imported_model(model, dataset, options)
+        import_estimator(model, dataset, options)
     columns = eval(refused.value.hint.split("columns=")[1], {"col": col, "when": when})
     dataset = make_dataset(replace(context.model, columns=columns), context.frame)
-    fitted = imported_model(model, dataset, options)
+    fitted = import_estimator(model, dataset, options)
     assert "spell" not in fitted.remark
     rows = [fitted_on[values.index(v)] for v in dataset.validate.table[f"form__{name}"].to_pylist()]
     assert fitted.expected == pytest.approx(model.predict(pd.DataFrame({name: rows})))
@@ -79,7 +79,7 @@ def test_the_labels_of_bins_are_not_matched_with_a_flag(tmp_path: Path) -> None:
     rows = pd.DataFrame({"price": pd.cut(prices, 4, labels=range(4)), FLAG: prices % 0.1 > 0.05})
     model = lightgbm.LGBMRegressor(verbose=-1, n_estimators=5, n_jobs=1).fit(rows, prices)
     _, dataset, options = prepared(case, tmp_path)
-    assert "price are not among its categories" in imported_model(model, dataset, options).remark
+    assert "price are not among its categories" in import_estimator(model, dataset, options).remark
 
 
 def test_drift_is_reported_although_the_model_fails(tmp_path: Path) -> None:

@@ -15,11 +15,11 @@ from tests.unit.conftest import create_table
 from tondo.features import days
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.splits import rows_of
+from tondo.features.offline.splits import select_split
 from tondo.training import RandomSplit, RollingSplit, Spine
 from tondo.training.dataset import split_rows
 from tondo.training.learnable_rows import check_rows, with_fixed_split
-from tondo.training.sampling import sample_share, sampled
+from tondo.training.sampling import sample_fraction, sample_spine
 from tondo.training.spine import LABEL
 
 JULY = datetime(2013, 7, 1, tzinfo=UTC)
@@ -54,7 +54,7 @@ def test_a_random_split_keeps_entities_whole() -> None:
 
     def parts(split: RandomSplit, rows: pa.Table) -> list[set[int]]:
         bounds = split.bounds().values()
-        return [set(rows_of(rows, "at", bound)["customer"].to_pylist()) for bound in bounds]
+        return [set(select_split(rows, "at", bound)["customer"].to_pylist()) for bound in bounds]
 
     drawn = parts(split, customers)
     assert sum(map(len, drawn)) == len(set.union(*drawn)) == 1_000
@@ -101,17 +101,17 @@ def test_rows_that_teach_nothing_are_refused(label: list[float], what: str) -> N
 def test_a_sample_has_a_share_of_every_part(sample: str, sizes: list[int]) -> None:
     """Every part keeps its share, but at least 100 rows, in their order; and always the same."""
     model, rows = flights_model(1_000), flights_frame(1_000)
-    chosen = sampled(model, rows, sample)
+    chosen = sample_spine(model, rows, sample)
     assert [part.num_rows for part in split_rows(model, chosen).values()] == sizes
     assert chosen["departed_at"].to_pylist() == sorted(chosen["departed_at"].to_pylist())
-    assert chosen == sampled(model, rows, sample)
+    assert chosen == sample_spine(model, rows, sample)
 
 
 def test_a_sample_keeps_entities_whole() -> None:
     """If the split keeps the rows of an entity together, the sample has all of them or none."""
     card = pa.array(np.arange(6_000) % 300)
     rows = flights_frame(6_000).append_column("card", card)
-    chosen = sampled(flights_model(split=RandomSplit("card")), rows, "10%")
+    chosen = sample_spine(flights_model(split=RandomSplit("card")), rows, "10%")
     counts = chosen["card"].combine_chunks().value_counts().field("counts").to_pylist()
     assert set(counts) == {20}
     assert 500 <= chosen.num_rows <= 800
@@ -121,4 +121,4 @@ def test_a_sample_keeps_entities_whole() -> None:
 def test_what_is_no_sample_is_refused(sample: str) -> None:
     """Other text is an error that shows how to write one."""
     with pytest.raises(BadInput, match="1%"):
-        sample_share(sample, 1_000)
+        sample_fraction(sample, 1_000)

@@ -67,7 +67,7 @@ def test_texts_are_told_apart_by_their_meaning(tmp_path: Path) -> None:
     row = {output.column: None for output in package.plan.outputs}
     rows = [tuple({**row, "leg__dest": text}.values()) for text in ("The hotel bill", None)]
     scores = package.open_runtime().predict(package.prepare(rows))
-    assert package.manifest.answer.likeliest(scores)[0] == "money"
+    assert package.manifest.answer.predicted_classes(scores)[0] == "money"
     assert np.isfinite(scores[1]).all()
 
 

@@ -19,9 +19,9 @@ from tondo.training.progress import Progress, silent
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, search
-from tondo.training.tuning.search import Plan
+from tondo.training.tuning.search import SearchPlan
 from tondo.training.tuning.space import read_space
-from tondo.training.tuning.trial import Trials, ranked, summary
+from tondo.training.tuning.trial import Trials, rank_trials, summary
 
 DEPTHS = {"max_depth": "1..6", "eta": "0.02..0.5:log"}
 
@@ -34,7 +34,7 @@ def job(tmp_path_factory: pytest.TempPathFactory) -> TrainingJob:
 def searched(job: TrainingJob, folder: Path, ranges: dict[str, str], **plan: Any) -> Trials:
     """A search in this process."""
     ports = Ports(LocalTrainer(), ManualClock(), silent)
-    return search(Plan(read_space(ranges)[0], job.metric, **plan), job, folder, ports)
+    return search(SearchPlan(read_space(ranges)[0], job.metric, **plan), job, folder, ports)
 
 
 @pytest.mark.parametrize("method", ["random", "tpe"])
@@ -50,7 +50,7 @@ def test_hopeless_trials_are_stopped_early(job: TrainingJob, tmp_path: Path) -> 
     ranges = {"eta": "0.0001..0.5:log"}
     trials = searched(job, tmp_path, ranges, trials=12, method="random", halving=True)
     stopped = [trial for trial in trials.values() if trial.state == "stopped"]
-    best = ranked(trials, job.metric)[0]
+    best = rank_trials(trials, job.metric)[0]
     assert stopped
     assert all("too far behind" in trial.reason for trial in stopped)
     assert max(trial.seen[-1][1] for trial in stopped) < best.seen[-1][1]
@@ -84,10 +84,10 @@ def test_a_search_ends_with_its_budget(job: TrainingJob, tmp_path: Path) -> None
     def hour_by_hour(progress: Progress) -> None:
         clock.advance(3_600 * SECOND)
 
-    plan = Plan(read_space(DEPTHS)[0], "auc", trials=50, method="random", seconds=3.5 * 3_600)
+    plan = SearchPlan(read_space(DEPTHS)[0], "auc", trials=50, method="random", seconds=3.5 * 3_600)
     trials = search(plan, job, tmp_path, Ports(LocalTrainer(), clock, hour_by_hour))
     assert len(trials) == 4
-    assert ranked(trials, job.metric)
+    assert rank_trials(trials, job.metric)
 
 
 def test_searches_of_earlier_releases(job: TrainingJob, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import orjson
 from tondo.features.errors import DamagedData
 from tondo.training.package.own_code.main import ABOUT, CODE
 
-_PARTS = frozenset(
+_REQUIRED_FIELDS = frozenset(
     {"class", "columns", "load_limit", "memory", "paths", "requirements", "time_limit"}
 )
 
@@ -28,7 +28,7 @@ def write_archive(metadata: Mapping[str, Any], files: Mapping[str, Path]) -> byt
     return content.getvalue()
 
 
-def with_about(archive: bytes, **entries: Any) -> bytes:
+def with_metadata(archive: bytes, **entries: Any) -> bytes:
     """Returns a copy of the archive with additional metadata entries."""
     content = BytesIO()
     with ZipFile(BytesIO(archive)) as source, ZipFile(content, "w") as target:
@@ -46,7 +46,7 @@ def with_modules(archive: bytes, folder: str, files: Mapping[str, Path]) -> byte
     # The model's class gets a new module name, so that it shadows none of the new modules.
     module, _, name = metadata["class"].partition(":")
     entries = {"class": f"tondo_{module}:{name}", "paths": [folder, *metadata["paths"]]}
-    content = BytesIO(with_about(archive, **entries))
+    content = BytesIO(with_metadata(archive, **entries))
     with ZipFile(content, "a") as target:
         target.writestr(ZipInfo(f"{CODE}/tondo_{module}.py"), target.read(f"{CODE}/{module}.py"))
         for path, file in sorted(files.items()):
@@ -54,7 +54,7 @@ def with_modules(archive: bytes, folder: str, files: Mapping[str, Path]) -> byte
     return content.getvalue()
 
 
-def read_about(path: Path) -> Mapping[str, Any]:
+def read_metadata(path: Path) -> Mapping[str, Any]:
     """Reads an archive's metadata. Raises DamagedData if the archive is invalid."""
     try:
         with ZipFile(path) as archive:
@@ -64,6 +64,6 @@ def read_about(path: Path) -> Mapping[str, Any]:
         raise DamagedData(f"{path.name} cannot be read: {error}") from error
     if any(name.is_absolute() or ".." in name.parts for name in names):
         raise DamagedData(f"{path.name} contains paths outside the archive")
-    if missing := sorted(_PARTS - metadata.keys()):
+    if missing := sorted(_REQUIRED_FIELDS - metadata.keys()):
         raise DamagedData(f"{path.name} is missing the metadata field {missing[0]}")
     return metadata

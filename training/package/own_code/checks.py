@@ -11,19 +11,19 @@ import numpy as np
 from tondo.features.errors import BadInput
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.own_code.archive import read_about
-from tondo.training.package.own_code.main import UNUSABLE
+from tondo.training.package.own_code.archive import read_metadata
+from tondo.training.package.own_code.main import BAD_RESULT_PREFIX
 from tondo.training.package.own_code.process import CodeFailed
 
 
 @contextmanager
-def unusable_results() -> Iterator[None]:
+def reject_unusable_results() -> Iterator[None]:
     """Converts errors about malformed results to BadInput. Other errors keep their traceback."""
     try:
         yield
     except CodeFailed as error:
         message = str(error).partition("\n")[0].removeprefix("ValueError: ")
-        if not message.startswith(UNUSABLE):
+        if not message.startswith(BAD_RESULT_PREFIX):
             raise
         hint = "Return a number for each row, or a column for each class, target or quantile."
         raise BadInput(message, hint) from None
@@ -31,7 +31,7 @@ def unusable_results() -> Iterator[None]:
 
 def check_not_classes(path: Path, answer: Answer, scores: Floats) -> None:
     """Raises BadInput if MLflow returns a classifier's classes where a probability is needed."""
-    is_mlflow = read_about(path)["class"] == "saved:Saved"
+    is_mlflow = read_metadata(path)["class"] == "saved:Saved"
     if is_mlflow and answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         raise BadInput(
             "the model only returns 0 or 1, which are classes and not probabilities",

@@ -12,7 +12,7 @@ from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.runtimes.port import Runtime
 
-_SECONDS = 10
+_SEARCH_TIMEOUT_S = 10
 
 
 def failing_values(
@@ -35,7 +35,7 @@ def failing_indexes(runtime: Runtime, values: dict[int, Any], samples: Matrix) -
     """The columns whose entry in ``values`` alone makes a sample fail. Raises ProcessEnded."""
     if not len(samples) or _fails(runtime, samples[:1]):
         return
-    deadline = time.monotonic() + _SECONDS
+    deadline = time.monotonic() + _SEARCH_TIMEOUT_S
     for index, value in values.items():
         row = samples[:1].copy()
         row[0, index] = value

@@ -17,14 +17,14 @@ from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.runtimes.port import Runtime
 
-_ROWS, _ALONE, _GAPS = 24, 4, 16
+_ROWS, _SINGLE_ROWS, _MAX_MISSING_COLUMNS = 24, 4, 16
 _TOLERANCE = 1e-4
 """Libraries that compute in float32 round differently for batches of another size."""
-_INDEPENDENT = (
+_INDEPENDENCE_HINT = (
     "Compute each prediction from its own row. Fit means, ranks and category codes in training, "
     "and read them in load."
 )
-_ORDERED = (
+_ORDER_HINT = (
     "Return predictions in the order of the rows, or as a Series that keeps their index: "
     "reset_index, merge and to_numpy drop it."
 )
@@ -42,27 +42,27 @@ def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
     # Missing values are often imputed from other rows, and the samples may have none. Code that
     # raises on missing values fails visibly, so it is not rejected here.
     with suppress(CodeFailed, ProcessEnded):
-        gaps = _with_gaps(rows)
+        gaps = _with_missing_values(rows)
         together = runtime.predict(np.concatenate([gaps, rows[:_ROWS]]))
         for index in range(len(gaps)):
             alone = slice(index, index + 1)
             scenario = "when a row with a missing value is alone"
-            _compare(scenario, runtime.predict(gaps[alone]), together[alone], _INDEPENDENT)
+            _compare(scenario, runtime.predict(gaps[alone]), together[alone], _INDEPENDENCE_HINT)
 
 
 def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
     """Yields alternative batches of the rows as (description, indexes, failure hint)."""
     shuffled = np.random.default_rng(0).permutation(len(rows))
-    yield "when the rows come in another order", shuffled, _ORDERED
-    for index in shuffled[:_ALONE]:
-        yield "when it is alone", np.array([index]), _INDEPENDENT
-    yield "among other rows", shuffled[-_ROWS:], _INDEPENDENT
-    yield "when rows are repeated", np.tile(shuffled[:_ALONE], 2), _INDEPENDENT
+    yield "when the rows come in another order", shuffled, _ORDER_HINT
+    for index in shuffled[:_SINGLE_ROWS]:
+        yield "when it is alone", np.array([index]), _INDEPENDENCE_HINT
+    yield "among other rows", shuffled[-_ROWS:], _INDEPENDENCE_HINT
+    yield "when rows are repeated", np.tile(shuffled[:_SINGLE_ROWS], 2), _INDEPENDENCE_HINT
 
 
-def _with_gaps(rows: Matrix) -> Matrix:
+def _with_missing_values(rows: Matrix) -> Matrix:
     """A row for each of the first columns, in which that column is missing."""
-    count = min(rows.shape[1], _GAPS)
+    count = min(rows.shape[1], _MAX_MISSING_COLUMNS)
     gaps: Matrix = rows[np.arange(count) % len(rows)]
     gaps[np.arange(count), np.arange(count)] = None
     return gaps

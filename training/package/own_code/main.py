@@ -33,7 +33,7 @@ NUMBER = "number"
 """The kind of a column whose values are numbers or bools."""
 DECLARED = "declared"
 """The kind of a column that keeps the type of its values. Only a check in training uses it."""
-UNUSABLE = "predict returned"
+BAD_RESULT_PREFIX = "predict returned"
 """The prefix of errors about a result with the wrong type, shape or names."""
 _POSITIVE = ("1.0", "true", "yes")
 _PR_SET_PDEATHSIG = 1
@@ -88,7 +88,7 @@ def receive(stream: IO[bytes]) -> tuple[Any, bytes] | None:
     return json.loads(stream.read(text)), stream.read(content)
 
 
-def _loaded(folder: Path, metadata: Mapping[str, Any]) -> Any:
+def _load_model(folder: Path, metadata: Mapping[str, Any]) -> Any:
     """Instantiates the model's class and calls its ``load`` method, if any."""
     sys.path[:0] = [str(folder / CODE / path) for path in metadata["paths"]]
     module, _, name = metadata["class"].partition(":")
@@ -116,24 +116,26 @@ class Predictor:
 
     def predict(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
         """Scores a batch of rows; see ``frame_of`` for the arguments."""
-        scores, index = self._ask(numbers, others)
+        scores, index = self._call_model(numbers, others)
         if index is None:
             return scores
         aligned = scores[np.argsort(index)]
         if self._follows_index is None:
-            self._find_meaning_of_index(numbers, others, scores, aligned)
+            self._probe_index(numbers, others, scores, aligned)
         return scores if self._follows_index is False else aligned
 
-    def _ask(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
+    def _call_model(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
         """Calls the model and returns its scores, plus their index if the rows were reordered."""
         result = self._model.predict(frame_of(self._columns, numbers.copy(), others))
         try:
-            return self._read(_labelled(result), len(numbers))
+            return self._read(_to_pandas(result), len(numbers))
         except (IndexError, KeyError, TypeError, ValueError) as error:
-            if str(error).startswith(UNUSABLE):
+            if str(error).startswith(BAD_RESULT_PREFIX):
                 raise
             problem = f"a value of type {type(result).__name__} that cannot be read as numbers"
-            raise ValueError(f"{UNUSABLE} {problem}: {' '.join(str(error).split())}") from None
+            raise ValueError(
+                f"{BAD_RESULT_PREFIX} {problem}: {' '.join(str(error).split())}"
+            ) from None
 
     def _read(self, result: Any, rows: int) -> tuple[Any, Any]:
         if self.result_names is None:
@@ -146,7 +148,7 @@ class Predictor:
         if isinstance(result, pd.DataFrame):
             columns = tuple(result.columns)
             if columns not in self._orders:
-                self._orders = {columns: self._chosen(list(columns))}
+                self._orders = {columns: self._select_columns(list(columns))}
             result = result.iloc[:, self._orders[columns]]
         _refuse_times(result)
         scores = np.ascontiguousarray(result.to_numpy(np.float64, na_value=np.nan))
@@ -156,7 +158,7 @@ class Predictor:
         is_permutation = np.array_equal(np.sort(index), np.arange(rows))
         return scores, index.to_numpy() if is_permutation else None
 
-    def _find_meaning_of_index(
+    def _probe_index(
         self, numbers: Any, others: Mapping[str, Sequence[Any]], scores: Any, aligned: Any
     ) -> None:
         """Scores a single row to determine whether the result's index identifies input rows.
@@ -167,11 +169,13 @@ class Predictor:
         row = int(differences.argmax())
         if differences[row]:
             span = slice(row, row + 1)
-            alone, _ = self._ask(numbers[span], {name: v[span] for name, v in others.items()})
+            alone, _ = self._call_model(
+                numbers[span], {name: v[span] for name, v in others.items()}
+            )
             by_position, by_index = (np.abs(alone - each[span]).max() for each in (scores, aligned))
             self._follows_index = not by_position < by_index
 
-    def _chosen(self, columns: list[Any]) -> int | list[int]:
+    def _select_columns(self, columns: list[Any]) -> int | list[int]:
         """Returns the column index of each output, or a single index for a scalar output."""
         kind, names = self._answer.get("kind"), self._answer.get("names", [])
         texts = [str(column) for column in columns]
@@ -195,10 +199,10 @@ def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> 
     """The columns to return if a model records none; None if a name contradicts its position."""
     all_indexes = list(range(len(columns)))
     if len(names) < 2:
-        positive = [i for i, column in enumerate(columns) if _spelled(column) in _POSITIVE]
+        positive = [i for i, column in enumerate(columns) if _normalize_name(column) in _POSITIVE]
         is_binary = kind == "probability" and len(columns) == 2 and len(positive) == 1
         return positive if is_binary else all_indexes
-    indexes = [column_named(name, columns) for name in names]
+    indexes = [find_column(name, columns) for name in names]
     matches = [index for index in indexes if index is not None]
     if len(set(matches)) == len(names):
         return matches
@@ -223,10 +227,10 @@ def _refuse_times(result: Any) -> None:
         raise ValueError("times and timedeltas have no unit as numbers; use total_seconds()")
 
 
-def _labelled(result: Any) -> Any:
+def _to_pandas(result: Any) -> Any:
     """Converts a result with names or an index to pandas; other results are unchanged."""
     if isinstance(result, np.ndarray) and result.dtype.names:  # a record array, maybe masked
-        return pd.DataFrame({name: _labelled(result[name].ravel()) for name in result.dtype.names})
+        return pd.DataFrame({name: _to_pandas(result[name].ravel()) for name in result.dtype.names})
     if isinstance(result, tuple) and hasattr(result, "_asdict"):
         return pd.DataFrame(result._asdict())
     if isinstance(result, np.ma.MaskedArray):
@@ -247,12 +251,12 @@ def _labelled(result: Any) -> Any:
     return result
 
 
-def column_named(name: str, columns: Sequence[Any]) -> int | None:
+def find_column(name: str, columns: Sequence[Any]) -> int | None:
     """Returns the index of the only column that equals or contains a name, as in ``p_late``."""
     word = re.compile(rf"(?<![a-z0-9.]){re.escape(name.lower())}(?![a-z0-9.])")
     for is_match in (
         lambda column: str(column) == name,
-        lambda column: _spelled(column) == _spelled(name),
+        lambda column: _normalize_name(column) == _normalize_name(name),
         lambda column: word.search(str(column).lower()),
     ):
         if matches := [index for index, column in enumerate(columns) if is_match(column)]:
@@ -260,7 +264,7 @@ def column_named(name: str, columns: Sequence[Any]) -> int | None:
     return None
 
 
-def _spelled(name: Any) -> str:
+def _normalize_name(name: Any) -> str:
     """Normalizes a name, so that ``True`` equals ``true`` and ``1`` equals ``1.0``."""
     try:
         return repr(float(str(name)))
@@ -271,7 +275,7 @@ def _spelled(name: Any) -> str:
 def _serve(stream: Any, folder: Path) -> None:
     metadata = json.loads((folder / ABOUT).read_bytes())
     try:
-        predictor = Predictor(_loaded(folder, metadata), metadata)
+        predictor = Predictor(_load_model(folder, metadata), metadata)
     except BaseException:
         send(stream, {"error": traceback.format_exc()})
         return

@@ -18,13 +18,13 @@ from tondo.features.errors import BadInput
 _HINT = "Check the model's requirements, and that this machine can reach a package index."
 
 
-def packages_for(requirements: Sequence[str]) -> Path | None:
+def install_requirements(requirements: Sequence[str]) -> Path | None:
     """Installs requirements and returns the folder to prepend to the import path.
 
     Returns None if they are already installed. The folder is created atomically in the user's
     cache. Raises BadInput if installation fails.
     """
-    if all(map(_is_here, requirements)):
+    if all(map(_is_installed, requirements)):
         return None
     cache_key = "\n".join((*sorted(requirements), sys.version))
     folder = _cache() / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
@@ -41,7 +41,7 @@ def packages_for(requirements: Sequence[str]) -> Path | None:
     return folder
 
 
-def _is_here(requirement: str) -> bool:
+def _is_installed(requirement: str) -> bool:
     """Returns whether a package is installed, at the pinned version if there is one."""
     name, _, pinned_version = requirement.partition("==")
     with suppress(PackageNotFoundError, ValueError):

@@ -24,15 +24,23 @@ from tondo.features.errors import Transient
 from tondo.features.system.process_tree import tree_resident_bytes
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
-from tondo.training.package.own_code.packages import packages_for
+from tondo.training.package.own_code.packages import install_requirements
 from tondo.training.package.own_code.rounding import rounded_in_matrix, rounding_remark
 from tondo.training.package.own_code.values import split_kinds
 
-_LOOK_S, _LOOK_AGAIN_S = 0.1, 0.5
+_POLL_S, _MEMORY_CHECK_S = 0.1, 0.5
 """The polling interval during a prediction, and the minimum interval between memory checks."""
-_LOOK = struct.pack("@ll", 0, round(_LOOK_S * 1e6))
-_AT_ONCE = 65_536
-_KEPT = ("CUDA_VISIBLE_DEVICES", "HOME", "LANG", "LD_LIBRARY_PATH", "PATH", "TMPDIR", "TZ")
+_SOCKET_TIMEOUT = struct.pack("@ll", 0, round(_POLL_S * 1e6))
+_READ_SIZE = 65_536
+_INHERITED_VARIABLES = (
+    "CUDA_VISIBLE_DEVICES",
+    "HOME",
+    "LANG",
+    "LD_LIBRARY_PATH",
+    "PATH",
+    "TMPDIR",
+    "TZ",
+)
 """The environment variables passed to the model. Others may contain platform secrets."""
 _ONE_THREAD = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
 _log = logging.getLogger("tondo.serving")
@@ -68,7 +76,7 @@ class ModelProcess:
         # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
         self._warns_of_rounding = metadata["class"] != "estimator:Estimator"
         self._rounded: set[str] = set()
-        packages = packages_for(metadata["requirements"])
+        packages = install_requirements(metadata["requirements"])
         channel, child_end = socketpair()
         with child_end:
             self._process = subprocess.Popen(
@@ -82,7 +90,7 @@ class ModelProcess:
         self._stats, self._next_memory_check = psutil.Process(self._process.pid), 0.0
         self._channel = channel
         for option in (SO_RCVTIMEO, SO_SNDTIMEO):  # Python's own timeout is another system call
-            channel.setsockopt(SOL_SOCKET, option, _LOOK)
+            channel.setsockopt(SOL_SOCKET, option, _SOCKET_TIMEOUT)
         self._wait_until = time.monotonic() + metadata["load_limit"] / SECOND
         try:
             self._receive()
@@ -101,12 +109,12 @@ class ModelProcess:
         reply, content = self._receive()
         return np.frombuffer(content).reshape(reply["shape"])
 
-    def has_leaked(self) -> bool:
+    def exceeds_memory_limit(self) -> bool:
         """Returns whether the process exceeds its memory limit; False if checked too recently."""
         now = time.monotonic()
         if now < self._next_memory_check:
             return False
-        self._next_memory_check = now + _LOOK_AGAIN_S
+        self._next_memory_check = now + _MEMORY_CHECK_S
         return bool(self.resident_bytes() > self._memory)
 
     def resident_bytes(self) -> int:
@@ -133,7 +141,7 @@ class ModelProcess:
             except BlockingIOError:
                 self._check()
             except OSError:
-                raise self._ended() from None
+                raise self._exit_error() from None
 
     def _receive(self) -> tuple[Any, bytes]:
         data = self._read(bytearray(), main.SIZES.size)
@@ -151,29 +159,29 @@ class ModelProcess:
         """Reads until ``data`` has at least ``size`` bytes, all from the same message."""
         while len(data) < size:
             try:
-                part = self._channel.recv(max(size - len(data), _AT_ONCE))
+                part = self._channel.recv(max(size - len(data), _READ_SIZE))
             except BlockingIOError:
                 self._check()
                 continue
             except OSError:
                 part = b""
             if not part:
-                raise self._ended()
+                raise self._exit_error()
             data += part
         return data
 
     def _check(self) -> None:
         """Raises ProcessEnded if the process has exited or exceeds a limit."""
         if self._process.poll() is not None:
-            raise self._ended()
+            raise self._exit_error()
         if time.monotonic() > self._wait_until:
             raise ProcessInterrupted("it did not respond within its time limit")
-        if self.has_leaked():
+        if self.exceeds_memory_limit():
             raise ProcessEnded(f"it used more memory than its limit of {self._memory / 1e9:g} GB")
 
-    def _ended(self) -> ProcessEnded:
+    def _exit_error(self) -> ProcessEnded:
         with suppress(subprocess.TimeoutExpired):
-            self._process.wait(_LOOK_S)
+            self._process.wait(_POLL_S)
         status = self._process.returncode
         cause = f"signal {-status}" if status and status < 0 else f"status {status}"
         kind = ProcessInterrupted if status == -signal.SIGKILL else ProcessEnded
@@ -181,5 +189,5 @@ class ModelProcess:
 
 
 def _environment(packages: Path | None) -> dict[str, str]:
-    variables = {name: os.environ[name] for name in _KEPT if name in os.environ}
+    variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     return {**_ONE_THREAD, **variables, **({"PYTHONPATH": str(packages)} if packages else {})}

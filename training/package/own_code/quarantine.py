@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-_MEMORY_S = 600.0
+_QUARANTINE_S = 600.0
 _NEVER = float("-inf")
 
 
@@ -23,7 +23,7 @@ class Quarantine:
 
     def has_recent_exit(self, now: float) -> bool:
         """Whether the process has ended recently, so that callers must not share a batch."""
-        return now - self._ended_at < _MEMORY_S
+        return now - self._ended_at < _QUARANTINE_S
 
     def process_ended(self, callers: set[int], now: float) -> None:
         """Records that the process exited while handling these callers' requests."""
@@ -37,9 +37,9 @@ class Quarantine:
         with self._lock:
             self._seen_at[caller] = now
             return self._is_blamed(caller, now) and any(
-                now - at < _MEMORY_S and not self._is_blamed(other, now)
+                now - at < _QUARANTINE_S and not self._is_blamed(other, now)
                 for other, at in self._seen_at.items()
             )
 
     def _is_blamed(self, caller: int, now: float) -> bool:
-        return now - self._blamed_at.get(caller, _NEVER) < _MEMORY_S
+        return now - self._blamed_at.get(caller, _NEVER) < _QUARANTINE_S

@@ -11,7 +11,7 @@ import numpy as np
 
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import MatrixColumn
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code.main import NUMBER
 
@@ -46,7 +46,8 @@ def rounding_remark(names: Collection[str]) -> str:
     """The warning about these columns; "" if there are none."""
     remark = (
         f"the model gets numbers as float64, which rounds the integers beyond 2**53 in "
-        f"{listed(names)}; if every digit matters, as in an id, pass them as text with cast(str) "
+        f"{join_names(names)}; if every digit matters, as in an id, pass them as text "
+        "with cast(str) "
         "in columns= of model.py"
     )
     return remark if names else ""

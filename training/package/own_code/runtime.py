@@ -25,7 +25,7 @@ import psutil
 
 from tondo.features.durations import DAY, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
-from tondo.features.system.deadline import ENDLESS, Deadline, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
 from tondo.features.system.request_caller import CALLER
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
@@ -34,7 +34,7 @@ from tondo.training.package.own_code.process import CodeFailed, ModelProcess, Pr
 from tondo.training.package.own_code.quarantine import Quarantine
 from tondo.training.package.runtimes.port import Runtime
 
-_MOST_ROWS, _BATCH_TIME = 1_024, 50 * MILLISECOND
+_MAX_BATCH_ROWS, _BATCH_TIME = 1_024, 50 * MILLISECOND
 """The maximum size and target duration of a batch that merges several requests."""
 _RECENT_S = 600
 _FOLDER = "tondo-model-"
@@ -69,49 +69,49 @@ class OwnCodeRuntime(Runtime):
         """Raises CodeFailed or ProcessEnded if the model does not load."""
         self._quarantine = Quarantine()
         self._failures = deque[tuple[float, str]](maxlen=1_000)
-        self._new_worker = partial(_Desk, path, answer, self._quarantine, self._failures)
-        self._desk = self._new_worker()
-        self._isolated: _Desk | None = None
+        self._new_worker = partial(_ModelWorker, path, answer, self._quarantine, self._failures)
+        self._worker = self._new_worker()
+        self._isolated: _ModelWorker | None = None
         self._lock = threading.Lock()
-        weakref.finalize(self, self._desk.close)
-        self._desk.loaded.result()
+        weakref.finalize(self, self._worker.close)
+        self._worker.loaded.result()
 
     def predict(self, matrix: Matrix) -> Floats:
         call = _Call(matrix, CALLER.get(), current_deadline())
         with self._lock:  # so that no call is queued on a closed worker
-            self._desk_of(CALLER.get()).put(call)
+            self._worker_for(CALLER.get()).put(call)
         remaining = call.deadline.left()
         try:
             return call.scores.result(None if remaining > DAY else remaining / SECOND)
         except TimeoutError:
             call.scores.cancel()
-            raise _too_late() from None
+            raise _deadline_error() from None
 
     def check(self, matrix: Matrix) -> float:
-        call = _Call(matrix, None, ENDLESS)
-        self._desk.put(call)
+        call = _Call(matrix, None, NO_DEADLINE)
+        self._worker.put(call)
         call.scores.result()
         return call.seconds
 
     def result_names(self) -> list[str]:
         """The columns of the model's first result; empty if it has not returned one."""
-        return self._desk.process.result_names
+        return self._worker.process.result_names
 
-    def _desk_of(self, caller: int) -> _Desk:
+    def _worker_for(self, caller: int) -> _ModelWorker:
         now = time.monotonic()
         if self._quarantine.isolates(caller, now):
             if self._isolated is None:
                 _log.warning("a caller keeps crashing a model process and is now isolated")
-                self._isolated = self._new_worker(self._desk)
+                self._isolated = self._new_worker(self._worker)
                 self._close_isolated = weakref.finalize(self, self._isolated.close)
             return self._isolated
         if self._isolated is not None and not self._quarantine.has_recent_exit(now):
             self._close_isolated()
             self._isolated = None
-        return self._desk
+        return self._worker
 
     def own_bytes(self) -> int:
-        return self._desk.process.resident_bytes()
+        return self._worker.process.resident_bytes()
 
     def trouble(self) -> str:
         """Summarizes recent failures of the model's code, or returns "" if there were none."""
@@ -122,12 +122,12 @@ class OwnCodeRuntime(Runtime):
         return f"its code failed {len(recent)} times in {_RECENT_S // 60} minutes: {recent[-1]}"
 
     def close(self) -> None:
-        self._desk.close()
+        self._worker.close()
         if self._isolated is not None:
             self._isolated.close()
 
 
-class _Desk:
+class _ModelWorker:
     """A thread that feeds queued calls to one model process.
 
     If the model fails to load, calls are forwarded to the ``fallback`` worker.
@@ -141,7 +141,7 @@ class _Desk:
         answer: Answer,
         quarantine: Quarantine,
         failures: deque[tuple[float, str]],
-        fallback: _Desk | None = None,
+        fallback: _ModelWorker | None = None,
     ) -> None:
         self._path = path
         self._answer = answer
@@ -164,7 +164,7 @@ class _Desk:
 
     def _work(self) -> None:
         """Loads the model and serves calls until the worker is closed."""
-        with own_folder() as path:
+        with temporary_model_folder() as path:
             self._folder = Path(path)
             try:
                 with ZipFile(self._path) as archive:
@@ -176,23 +176,23 @@ class _Desk:
                 self.process = ModelProcess(self._folder, self._metadata)
             except Exception as error:
                 self.loaded.set_exception(error)
-                self._pass_on(error)
+                self._forward_calls(error)
                 return
             self.loaded.set_result(None)
             with suppress(_Closed):
                 while True:
-                    for batch in self._batches(self._waiting()):
-                        self._answer_all(batch)
-                    self._mend()
+                    for batch in self._batches(self._next_calls()):
+                        self._run_batch(batch)
+                    self._restart_if_needed()
             self.process.end()
 
-    def _pass_on(self, error: Exception) -> None:
+    def _forward_calls(self, error: Exception) -> None:
         if self._fallback is not None:
             _log.error("failed to start the isolated model process", exc_info=error)
             while (call := self._calls.get()) is not None:
                 self._fallback.put(call)
 
-    def _waiting(self) -> Sequence[_Call]:
+    def _next_calls(self) -> Sequence[_Call]:
         """Blocks for at least one call and returns the next batch. Raises _Closed on shutdown."""
         calls, rows = list[_Call](), 0
         while not calls or (rows + 1 <= self._max_rows and not self._calls.empty()):
@@ -215,8 +215,8 @@ class _Desk:
             batches[call.caller if is_separated or call.caller is None else 0].append(call)
         return batches.values()
 
-    def _answer_all(self, calls: Sequence[_Call]) -> None:
-        if not (calls := _still_awaited(calls)):
+    def _run_batch(self, calls: Sequence[_Call]) -> None:
+        if not (calls := _drop_expired(calls)):
             return
         matrices = [call.matrix for call in calls]
         try:
@@ -224,14 +224,14 @@ class _Desk:
                 np.concatenate(matrices) if len(calls) > 1 else matrices[0]
             )
         except Exception as error:
-            self._failed(calls, error)
+            self._handle_failure(calls, error)
             return
         ends = np.cumsum([len(matrix) for matrix in matrices])
         for call, part in zip(calls, np.split(scores, ends[:-1]), strict=True):
             call.seconds = seconds
             call.scores.set_result(part)
 
-    def _failed(self, calls: Sequence[_Call], error: Exception) -> None:
+    def _handle_failure(self, calls: Sequence[_Call], error: Exception) -> None:
         """Fails a single call, or retries a batch's calls individually."""
         now = time.monotonic()
         if isinstance(error, ProcessEnded):
@@ -242,11 +242,11 @@ class _Desk:
             calls[0].scores.set_exception(error)
             return
         for call in calls:
-            self._answer_all([call])
+            self._run_batch([call])
 
     def _scores(self, matrix: Matrix) -> tuple[Floats, float]:
         """The scores, and the seconds that the process took."""
-        self._mend()
+        self._restart_if_needed()
         started = time.perf_counter()
         try:
             scores = self.process.predict(matrix)
@@ -255,8 +255,8 @@ class _Desk:
             raise
         seconds = time.perf_counter() - started
         batches = self._batch_seconds / seconds
-        self._max_rows = min(_MOST_ROWS, batches * len(matrix))
-        if self.process.has_leaked():
+        self._max_rows = min(_MAX_BATCH_ROWS, batches * len(matrix))
+        if self.process.exceeds_memory_limit():
             self._restart_reason = "it exceeded its memory limit"
         expected = self._answer.shape(len(matrix))
         if scores.shape != expected:
@@ -266,7 +266,7 @@ class _Desk:
             raise CodeFailed(message)
         return scores, seconds
 
-    def _mend(self) -> None:
+    def _restart_if_needed(self) -> None:
         """Restarts the process if it has exited or exceeded a limit."""
         if not self._restart_reason:
             return
@@ -279,18 +279,18 @@ class _Desk:
             _log.exception("failed to restart the model process")
 
 
-def _still_awaited(calls: Sequence[_Call]) -> list[_Call]:
+def _drop_expired(calls: Sequence[_Call]) -> list[_Call]:
     """Fails calls whose deadline has passed, and returns the rest."""
     awaited = []
     for call in calls:
         if call.deadline.left():
             awaited.append(call)
         else:
-            call.scores.set_exception(_too_late())
+            call.scores.set_exception(_deadline_error())
     return awaited
 
 
-def _too_late() -> DeadlinePassed:
+def _deadline_error() -> DeadlinePassed:
     return DeadlinePassed(
         "the model did not respond before the request deadline",
         "Increase the timeout, or send fewer rows per request.",
@@ -298,7 +298,7 @@ def _too_late() -> DeadlinePassed:
 
 
 @contextmanager
-def own_folder() -> Iterator[str]:
+def temporary_model_folder() -> Iterator[str]:
     """Yields a temporary folder, after removing those left behind by killed processes."""
     for leftover in Path(gettempdir()).glob(f"{_FOLDER}*"):
         if not psutil.pid_exists(int(leftover.name.split("-")[2])):

@@ -27,15 +27,15 @@ from tondo.training.package.columns import (
     PrepareTable,
     Values,
     category_codes,
-    computed,
-    computed_rows,
+    compile_row_converter,
+    compute_column,
     output_types,
 )
 from tondo.training.package.own_code.main import NUMBER, frame_of
 from tondo.training.package.unknown import UNKNOWN
 
 
-def whole_columns(
+def unexpanded_columns(
     plan: ServicePlan, columns: Sequence[MatrixColumn], is_declared: bool
 ) -> tuple[MatrixColumn, ...]:
     """Returns a model's columns without expanding lists or tokenizing strings.
@@ -65,7 +65,7 @@ def _kind(expr: Expr, schema: Mapping[str, DType]) -> str:
 
 def compile_value_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
     """Returns a function that converts rows of output values, in the plan's order."""
-    return computed_rows(plan, columns, _matrix_of)
+    return compile_row_converter(plan, columns, _matrix_of)
 
 
 def compile_value_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareTable:
@@ -73,7 +73,7 @@ def compile_value_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> P
     schema = output_types(plan)
 
     def prepare(table: pa.Table) -> Matrix:
-        values = [computed(column.expr, schema, table).to_pylist() for column in columns]
+        values = [compute_column(column.expr, schema, table).to_pylist() for column in columns]
         return _matrix_of([*zip(*values, strict=True)]).reshape(table.num_rows, len(columns))
 
     return prepare
@@ -102,7 +102,7 @@ def frame_of_values(plan: ServicePlan, columns: Sequence[MatrixColumn], table: p
     return frame_of(kinds, *split_kinds(compile_value_table(plan, columns)(table), kinds))
 
 
-def coding(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callable[[Matrix], Matrix]:
+def drift_encoder(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callable[[Matrix], Matrix]:
     """Returns a function that encodes values as numbers for drift monitoring.
 
     Strings become category indexes. Lists, and strings without categories, become NaN.

@@ -9,10 +9,10 @@ from __future__ import annotations
 import torch
 from torch.nn import functional
 
-LARGE = 1 << 20
+MIN_INT8_WEIGHTS = 1 << 20
 """The minimum number of weights to quantize. In smaller layers, the overhead exceeds the gain."""
-_MOST, _LEAST = 127, 1e-30
-_FEW, _STEP = 32, 64
+_INT8_MAX, _EPSILON = 127, 1e-30
+_MAX_KERNEL_ROWS, _ALIGNMENT = 32, 64
 """The largest batch for which PyTorch's int8 kernel is fastest, and the weight alignment.
 
 The kernel crashes unless weight rows are 16-byte aligned; 64 bytes is a cache line.
@@ -26,7 +26,7 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
 
     def __init__(self, weight: torch.Tensor, bias: torch.Tensor) -> None:
         super().__init__()
-        quantized, scale = _rounded(weight.detach())
+        quantized, scale = _quantize(weight.detach())
         self.register_buffer("weight", quantized)
         self.register_buffer("scale", scale)
         self.register_buffer("bias", bias.detach())
@@ -34,7 +34,7 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
         """Applies the layer to a tensor of shape (…, inputs), preserving its dtype."""
         flat = rows.reshape(-1, rows.shape[-1]).float()
-        size = _size(flat)
+        size = _row_scales(flat)
         outputs = self._sums((flat / size).round_()) * size * self.scale.float()
         return (
             (outputs + self.bias.float()).reshape(*rows.shape[:-1], len(self.weight)).to(rows.dtype)
@@ -42,8 +42,12 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
 
     def _sums(self, ints: torch.Tensor) -> torch.Tensor:
         """Multiplies quantized inputs by the weights, and rounds the result to bfloat16."""
-        if len(ints) <= _FEW and ints.shape[1] % _STEP == 0 and ints.device.type == "cpu":
-            if self.weight.data_ptr() % _STEP:  # weights loaded from a file may be unaligned
+        if (
+            len(ints) <= _MAX_KERNEL_ROWS
+            and ints.shape[1] % _ALIGNMENT == 0
+            and ints.device.type == "cpu"
+        ):
+            if self.weight.data_ptr() % _ALIGNMENT:  # weights loaded from a file may be unaligned
                 self.weight = self.weight.clone()
             ones = torch.ones(len(self.weight), dtype=torch.bfloat16)
             return torch._weight_int8pack_mm(ints.bfloat16(), self.weight, ones).float()
@@ -55,7 +59,7 @@ class Int8Embedding(torch.nn.Module):  # type: ignore[misc]
 
     def __init__(self, weight: torch.Tensor) -> None:
         super().__init__()
-        quantized, scale = _rounded(weight.detach())
+        quantized, scale = _quantize(weight.detach())
         self.num_embeddings, self.embedding_dim = weight.shape
         self.register_buffer("weight", quantized)
         self.register_buffer("scale", scale)
@@ -94,7 +98,7 @@ def with_int8(module: torch.nn.Module) -> int:
     """Quantizes a module's large layers in place, and returns how many were replaced."""
     count = 0
     for name, part in module.named_children():
-        quantized = _replaced(part)
+        quantized = _quantize_layer(part)
         if quantized is None:
             count += with_int8(part)
         else:
@@ -103,9 +107,9 @@ def with_int8(module: torch.nn.Module) -> int:
     return count
 
 
-def _replaced(part: torch.nn.Module) -> torch.nn.Module | None:
+def _quantize_layer(part: torch.nn.Module) -> torch.nn.Module | None:
     """Returns an int8 version of a layer, or None if it is small or unsupported."""
-    if sum(each.numel() for each in part.parameters()) < LARGE:
+    if sum(each.numel() for each in part.parameters()) < MIN_INT8_WEIGHTS:
         return None
     if isinstance(part, torch.nn.TransformerEncoderLayer):
         return Int8Layer(part)
@@ -116,12 +120,12 @@ def _replaced(part: torch.nn.Module) -> torch.nn.Module | None:
     return None
 
 
-def _rounded(weight: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
+def _quantize(weight: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
     """Returns int8 weights and each row's scale."""
-    size = _size(weight)
+    size = _row_scales(weight)
     return (weight / size).round().to(torch.int8), size[:, 0]
 
 
-def _size(rows: torch.Tensor) -> torch.Tensor:
+def _row_scales(rows: torch.Tensor) -> torch.Tensor:
     """Returns the scale that maps each row to the range [-127, 127]."""
-    return rows.abs().amax(1, keepdim=True).clamp(min=_LEAST) / _MOST
+    return rows.abs().amax(1, keepdim=True).clamp(min=_EPSILON) / _INT8_MAX

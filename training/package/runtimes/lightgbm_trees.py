@@ -31,7 +31,7 @@ _BY_CATEGORY, _MISSING_LEFT = 1, 2
 _ZERO_IS_MISSING, _NAN_IS_MISSING = 1, 2
 _ZERO = np.float32(1e-35)
 """LightGBM reads numbers up to this size as 0, and splits at it to separate 0 from the others."""
-_WORD = 32
+_WORD_BITS = 32
 """The number of categories in each word of a set."""
 Section = dict[str, str]
 
@@ -128,8 +128,8 @@ def _tree(section: Section, is_served: bool) -> _Tree:
     is_left = np.where(missing == _NAN_IS_MISSING, (kind & _MISSING_LEFT) > 0, threshold >= 0)
     no_children, zeros = np.full(leaves, LEAF), np.zeros(leaves, dtype=np.float32)
     return _Tree(
-        left=np.append(_placed(left, inner), no_children),
-        right=np.append(_placed(right, inner), no_children),
+        left=np.append(_child_indexes(left, inner), no_children),
+        right=np.append(_child_indexes(right, inner), no_children),
         column=np.append(column, np.zeros(leaves, dtype=np.int64)),
         split=np.append(_less_than(threshold), zeros),
         missing_left=np.append(is_left & ~by_category, zeros > 0),
@@ -145,7 +145,7 @@ def _numbers(section: Section, name: str, count: int) -> Floats32:
     return numbers if name != "leaf_value" else numbers.astype(np.float32)  # type: ignore[return-value]
 
 
-def _placed(children: Ints, inner: int) -> Ints:
+def _child_indexes(children: Ints, inner: int) -> Ints:
     """Converts LightGBM child references, which are negative for leaves, to node indexes."""
     return np.where(children < 0, inner + ~children, children)
 
@@ -169,7 +169,7 @@ def _sets(section: Section, threshold: Floats, nodes: Ints) -> dict[int, Ints]:
         if not (0 <= index < len(bounds) - 1 and 0 <= bounds[index] <= bounds[index + 1]):
             raise DamagedData("a split refers to a category set that does not exist")
         bits = words[bounds[index] : bounds[index + 1]]
-        sets[node] = np.flatnonzero((bits[:, None] >> np.arange(_WORD, dtype=np.uint32)) & 1)
+        sets[node] = np.flatnonzero((bits[:, None] >> np.arange(_WORD_BITS, dtype=np.uint32)) & 1)
     return sets
 
 

@@ -10,16 +10,16 @@ from typing import Any
 import torch
 from torch.nn.functional import normalize
 
-from tondo.training.package.columns import FORGOTTEN
+from tondo.training.package.columns import CATEGORY_DROPOUT
 from tondo.training.package.runtimes.network import Network
 
-MOST_SPREADS = 10.0
+MAX_Z_SCORE = 10.0
 """Inputs are clipped to this many standard deviations from the mean."""
-_MOST_AHEAD = 100_000_000
+_MAX_PRECOMPUTED = 100_000_000
 """The maximum number of input values to precompute; each takes 8 bytes."""
-_SMALL = 0.01
-_FIRST_SCALE = 5.0
-_FIRST_SPREAD = 0.3
+_INIT_STD = 0.01
+_INITIAL_SCALE = 5.0
+_TOWER_INIT_STD = 0.3
 
 
 class Mlp(Network):
@@ -46,7 +46,7 @@ class Mlp(Network):
             torch.nn.Embedding(size + 1, width) for _, size, width in embeddings
         )
         for table in self.embeddings:
-            torch.nn.init.normal_(table.weight, std=_SMALL)  # a rare category is like a new one
+            torch.nn.init.normal_(table.weight, std=_INIT_STD)  # a rare category is like a new one
         widths = [2 * columns + sum(width for _, _, width in embeddings), *hidden]
         layers: list[torch.nn.Module] = []
         for width, next_width in itertools.pairwise(widths):
@@ -64,7 +64,7 @@ class Mlp(Network):
 
     def ahead(self, rows: torch.Tensor) -> torch.Tensor:
         """Precomputes the first layer's inputs, unless they use embeddings or are too large."""
-        return rows if self._embedded or rows.numel() > _MOST_AHEAD else self.inputs(rows)
+        return rows if self._embedded or rows.numel() > _MAX_PRECOMPUTED else self.inputs(rows)
 
     def raw_of(self, ahead: torch.Tensor) -> torch.Tensor:
         """Returns the raw output for inputs precomputed by ``ahead``."""
@@ -77,7 +77,7 @@ class Mlp(Network):
     def inputs(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the first layer's inputs: scaled values, missing indicators and embeddings."""
         missing = torch.isnan(rows)
-        scaled = ((rows - self.center) / self.spread).clamp(-MOST_SPREADS, MOST_SPREADS)
+        scaled = ((rows - self.center) / self.spread).clamp(-MAX_Z_SCORE, MAX_Z_SCORE)
         filled = torch.where(missing, torch.zeros_like(scaled), scaled)
         vectors = [
             self._vectors(rows[:, column], table)
@@ -89,7 +89,7 @@ class Mlp(Network):
         unknown_code = table.num_embeddings - 1
         is_known = (codes >= 0) & (codes < unknown_code)
         if self.training:
-            is_known &= torch.rand_like(codes) >= FORGOTTEN
+            is_known &= torch.rand_like(codes) >= CATEGORY_DROPOUT
         return table(torch.where(is_known, codes, unknown_code).long())
 
 
@@ -103,7 +103,7 @@ class Tower(Mlp):
     def __init__(self, columns: int, outputs: int, **others: Any) -> None:
         super().__init__(columns, outputs=outputs, **others)
         for table in self.embeddings:
-            torch.nn.init.normal_(table.weight, std=_FIRST_SPREAD)
+            torch.nn.init.normal_(table.weight, std=_TOWER_INIT_STD)
         self.direct = torch.nn.Linear(self.layers[0].in_features, outputs, bias=False)
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
@@ -131,7 +131,7 @@ class Towers(Network):
         self._items = list(items)
         self._others = [index for index in range(columns) if index not in self._items]
         self.query, self.item = Tower(**query), Tower(**item)
-        self.log_scale = torch.nn.Parameter(torch.tensor(math.log(_FIRST_SCALE)))
+        self.log_scale = torch.nn.Parameter(torch.tensor(math.log(_INITIAL_SCALE)))
         self.bias = torch.nn.Parameter(torch.tensor(0.0))
 
     def scale(self, center: torch.Tensor, spread: torch.Tensor) -> None:

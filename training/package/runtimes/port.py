@@ -47,7 +47,7 @@ class OrderedRuntime(Runtime):
         self.is_apart = runtime.is_apart
 
     def predict(self, matrix: Matrix) -> Floats:
-        return self._answer.in_order(self.unordered.predict(matrix))
+        return self._answer.sort_quantiles(self.unordered.predict(matrix))
 
     def check(self, matrix: Matrix) -> float:
         return self.unordered.check(matrix)

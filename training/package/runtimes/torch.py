@@ -10,7 +10,7 @@ from safetensors.torch import load_file
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.port import Runtime
 from tondo.training.package.structure.tensors import read_architecture
@@ -65,6 +65,7 @@ def load_module(path: Path) -> torch.nn.Module:
 def _check_names(tensors: set[str], expected: set[str], module: str) -> None:
     if tensors != expected:
         raise DamagedData(
-            f"its tensors do not fit its module: it has {listed(sorted(tensors))}, but the class "
-            f"{module} has {listed(sorted(expected))}"
+            f"its tensors do not fit its module: it has {join_names(sorted(tensors))}, "
+            "but the class "
+            f"{module} has {join_names(sorted(expected))}"
         )

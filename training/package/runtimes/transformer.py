@@ -6,7 +6,7 @@ import torch
 
 from tondo.training.package.runtimes.network import Network
 
-_TOGETHER = 32
+_BATCH_SIZE = 32
 """The number of texts per batch, which bounds memory. Sorting by length minimizes padding."""
 _DROPOUT = 0.1
 
@@ -48,8 +48,8 @@ class TextNetwork(Network):
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the last layer's output for token IDs, or for vectors from ``read``."""
-        order = torch.argsort(_known(rows).sum(1), stable=True)
-        parts = [self._raw(part) for part in rows[order].split(_TOGETHER)]
+        order = torch.argsort(_token_mask(rows).sum(1), stable=True)
+        parts = [self._raw(part) for part in rows[order].split(_BATCH_SIZE)]
         return torch.cat(parts)[torch.argsort(order)]
 
     def read(self, tokens: torch.Tensor) -> torch.Tensor:
@@ -59,8 +59,8 @@ class TextNetwork(Network):
         """
         empty = torch.isnan(tokens).all(1)
         first = torch.where(empty, 0.0, tokens[:, 0])  # a missing text is one padding token
-        tokens = _trimmed(torch.cat([first[:, None], tokens[:, 1:]], 1))
-        mask = _known(tokens)
+        tokens = _trim_padding(torch.cat([first[:, None], tokens[:, 1:]], 1))
+        mask = _token_mask(tokens)
         words = torch.where(mask, tokens, 0.0).clamp(0, self.words.num_embeddings - 1).long()
         positions = (mask.cumsum(1) - 1).clamp(min=0)
         vectors = self.norm(self.words(words) + self.places(positions))
@@ -69,8 +69,8 @@ class TextNetwork(Network):
         return torch.where(mask[..., None], vectors, torch.nan)
 
     def _raw(self, rows: torch.Tensor) -> torch.Tensor:
-        vectors = _trimmed(rows if rows.dim() > 2 else self.read(rows))
-        mask = _known(vectors)
+        vectors = _trim_padding(rows if rows.dim() > 2 else self.read(rows))
+        mask = _token_mask(vectors)
         vectors = torch.where(mask[..., None], vectors, 0.0)
         for layer in self.upper:
             vectors = layer(vectors, src_key_padding_mask=~mask)
@@ -79,13 +79,13 @@ class TextNetwork(Network):
         return outputs.squeeze(1) if outputs.shape[1] == 1 else outputs
 
 
-def _known(rows: torch.Tensor) -> torch.Tensor:
+def _token_mask(rows: torch.Tensor) -> torch.Tensor:
     """Returns a mask of the non-padding positions in token IDs or vectors."""
     return ~torch.isnan(rows if rows.dim() == 2 else rows[..., 0])
 
 
-def _trimmed(rows: torch.Tensor) -> torch.Tensor:
+def _trim_padding(rows: torch.Tensor) -> torch.Tensor:
     """Removes positions that are padding in every row, except the first position."""
-    needed = _known(rows).any(0)
+    needed = _token_mask(rows).any(0)
     needed[0] = True
     return rows[:, needed]

@@ -23,7 +23,7 @@ TRANSFORMS = ("none", "logistic", "softmax", "exp")
 CHOICES = "choices_"
 """The name prefix of categorical lookup tables, followed by the column index."""
 _INF, _ONE = np.float32(np.inf), np.float32(1)
-_AT_ONCE = 1 << 16
+_BATCH_SIZE = 1 << 16
 """The maximum trees × rows per batch, so that the data stays in the CPU cache."""
 
 
@@ -54,7 +54,7 @@ class CompiledTrees(Runtime):
         self._trees.predict(np.ascontiguousarray(matrix), columns, scores)
         if self._transform in ("logistic", "none"):
             return scores
-        return _transformed(scores.astype(np.float32), self._transform).astype(np.float64)
+        return _apply_transform(scores.astype(np.float32), self._transform).astype(np.float64)
 
 
 class TreesRuntime(Runtime):
@@ -79,7 +79,7 @@ class TreesRuntime(Runtime):
     def predict(self, matrix: Floats32) -> Floats:
         if len(matrix) == 1:
             return self._scores(compared_values(matrix, self._choices)[0], self._roots)[None]
-        rows = max(_AT_ONCE // len(self._roots), 1)
+        rows = max(_BATCH_SIZE // len(self._roots), 1)
         parts = [self._many(matrix[at : at + rows]) for at in range(0, max(len(matrix), 1), rows)]
         return np.concatenate(parts)
 
@@ -106,7 +106,7 @@ class TreesRuntime(Runtime):
         # differently.
         scores[..., 0] += self._base
         total = np.add.accumulate(scores, axis=-1)[..., -1]
-        answer = _transformed(total if self._parts > 1 else total[..., 0], self._transform)
+        answer = _apply_transform(total if self._parts > 1 else total[..., 0], self._transform)
         return np.asarray(answer, dtype=np.float64)
 
 
@@ -140,7 +140,7 @@ def compared_values(
     return values
 
 
-def _transformed(total: Floats32, name: str) -> Floats32:
+def _apply_transform(total: Floats32, name: str) -> Floats32:
     if name == "logistic":
         return _logistic(total)
     if name == "softmax":

@@ -47,16 +47,16 @@ def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
     sizes = np.array([len(tree["left_children"]) for tree in trees])
     starts = np.cumsum(sizes) - sizes
     offset = np.repeat(starts, sizes)
-    left, right = (_joined(trees, f"{side}_children", np.int64) for side in ("left", "right"))
+    left, right = (_concat_field(trees, f"{side}_children", np.int64) for side in ("left", "right"))
     is_leaf = left == LEAF
-    values = _joined(trees, "split_conditions", np.float32)
+    values = _concat_field(trees, "split_conditions", np.float32)
     parts = np.asarray(booster["model"]["tree_info"], dtype=np.int64)
     return Forest(
         left=np.where(is_leaf, LEAF, left + offset),
         right=np.where(is_leaf, LEAF, right + offset),
-        column=_joined(trees, "split_indices", np.int64),
+        column=_concat_field(trees, "split_indices", np.int64),
         split=values,
-        missing_left=_joined(trees, "default_left", np.bool_),
+        missing_left=_concat_field(trees, "default_left", np.bool_),
         score=values,
         roots=starts[np.argsort(parts, kind="stable")],
         base=_base(learner["learner_model_param"], transform),
@@ -65,7 +65,7 @@ def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
     )
 
 
-def _joined(trees: Sequence[Mapping[str, Any]], name: str, dtype: type) -> npt.NDArray[Any]:
+def _concat_field(trees: Sequence[Mapping[str, Any]], name: str, dtype: type) -> npt.NDArray[Any]:
     return np.concatenate([np.asarray(tree[name], dtype=dtype) for tree in trees])
 
 

@@ -29,9 +29,9 @@ def check_structure(kind: str, path: Path, columns: int) -> None:
 
             check_lightgbm(path.read_bytes(), columns)
         elif kind == "python":
-            from tondo.training.package.own_code.archive import read_about
+            from tondo.training.package.own_code.archive import read_metadata
 
-            read_about(path)
+            read_metadata(path)
         elif kind == "torch":
             from tondo.training.package.structure.tensors import check_tensors
 

@@ -17,7 +17,7 @@ from tondo.training.package.arrays import Ints
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
 
 _SCORES = re.compile(r"\[?[-+.0-9eE]{1,40}(,[-+.0-9eE]{1,40})*\]?")
-_BY_NODE = (
+_NODE_FIELDS = (
     *("left_children", "right_children", "parents", "split_indices", "split_conditions"),
     *("default_left", "base_weights", "loss_changes", "sum_hessian", "split_type"),
 )
@@ -30,20 +30,20 @@ _ROOT = 2**31 - 1
 def check_booster(model: Mapping[str, Any], columns: int) -> None:
     """Raises DamagedData unless a model is valid, for ``columns`` columns."""
     learner = model["learner"]
-    parts = _checked_parts(learner["learner_model_param"], columns)
+    parts = _validate_learner(learner["learner_model_param"], columns)
     booster = learner["gradient_booster"]
     if booster["name"] == "gblinear":
-        _equal("weights", len(booster["model"]["weights"]), (columns + 1) * parts)
+        _check_equal("weights", len(booster["model"]["weights"]), (columns + 1) * parts)
         return
     if booster["name"] == "dart":
         weights, booster = booster["weight_drop"], booster["gbtree"]
-        _equal("weight_drop", len(weights), len(booster["model"]["trees"]))
+        _check_equal("weight_drop", len(weights), len(booster["model"]["trees"]))
     _check_trees(booster["model"], columns, parts)
 
 
-def _checked_parts(learner: Mapping[str, Any], columns: int) -> int:
+def _validate_learner(learner: Mapping[str, Any], columns: int) -> int:
     """Validates the learner parameters and returns the number of scores per row."""
-    _equal("num_feature", int(learner["num_feature"]), columns)
+    _check_equal("num_feature", int(learner["num_feature"]), columns)
     if not _SCORES.fullmatch(learner["base_score"]):
         raise DamagedData("its base_score is not a number")
     parts = max(int(learner["num_class"]), int(learner.get("num_target", 1)), 1)
@@ -54,8 +54,8 @@ def _checked_parts(learner: Mapping[str, Any], columns: int) -> int:
 
 def _check_trees(model: Mapping[str, Any], columns: int, parts: int) -> None:
     trees = model["trees"]
-    _equal("num_trees", int(model["gbtree_model_param"]["num_trees"]), len(trees))
-    _equal("tree_info", len(model["tree_info"]), len(trees))
+    _check_equal("num_trees", int(model["gbtree_model_param"]["num_trees"]), len(trees))
+    _check_equal("tree_info", len(model["tree_info"]), len(trees))
     if parts > max(len(trees), 1):
         raise DamagedData(f"it has {parts} scores per row, but only {len(trees)} trees")
     part = _ints(model, "tree_info")
@@ -79,9 +79,9 @@ def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
         np.concatenate([_ints(tree, name) for tree in trees])
         for name in ("left_children", "right_children", "parents", "split_indices")
     )
-    left, right = _placed(left, offset, ends), _placed(right, offset, ends)
+    left, right = _global_indexes(left, offset, ends), _global_indexes(right, offset, ends)
     deleted = sum(int(tree["tree_param"]["num_deleted"]) for tree in trees)
-    _equal("num_nodes", count_reached(left, right, roots) + deleted, len(left))
+    _check_equal("num_nodes", count_reached(left, right, roots) + deleted, len(left))
     check_splits(left, column, columns)
     inner = np.flatnonzero(left != LEAF)
     if (parents[roots] != _ROOT).any() or any(
@@ -90,7 +90,7 @@ def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
         raise DamagedData("a tree node has the wrong parent")
 
 
-def _placed(children: Ints, start: Ints, end: Ints) -> Ints:
+def _global_indexes(children: Ints, start: Ints, end: Ints) -> Ints:
     """Converts indexes of children in their own tree to indexes among the nodes of all trees."""
     indexes = np.where(children == LEAF, LEAF, children + start)
     if ((indexes != LEAF) & ((indexes < start) | (indexes >= end))).any():
@@ -101,15 +101,15 @@ def _placed(children: Ints, start: Ints, end: Ints) -> Ints:
 def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
     parameters = tree["tree_param"]
     nodes = int(parameters["num_nodes"])
-    _equal("num_feature of a tree", int(parameters["num_feature"]), columns)
+    _check_equal("num_feature of a tree", int(parameters["num_feature"]), columns)
     if nodes < 1 or int(parameters.get("size_leaf_vector", 1)) > 1:
         raise DamagedData(
             "one of its trees is empty, or has several scores per leaf",
             "If it was fitted with multi_strategy='multi_output_tree', save the estimator with "
             "joblib. Otherwise save it again.",
         )
-    for name in _BY_NODE:
-        _equal(name, len(tree[name]), nodes)
+    for name in _NODE_FIELDS:
+        _check_equal(name, len(tree[name]), nodes)
     # There is a list of categories for each categorical split.
     node, start, size = (
         _ints(tree, f"categories_{part}") for part in ("nodes", "segments", "sizes")
@@ -134,6 +134,6 @@ def _ints(data: Mapping[str, Any], name: str) -> Ints:
     return array.astype(np.int64)
 
 
-def _equal(name: str, size: int, expected: int) -> None:
+def _check_equal(name: str, size: int, expected: int) -> None:
     if size != expected:
         raise DamagedData(f"{name} is {size}, not {expected}")

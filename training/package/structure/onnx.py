@@ -19,7 +19,7 @@ from tondo.training.package.arrays import Ints
 from tondo.training.package.reasons import reason
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
 
-_PLAIN = """
+_STANDARD_OPS = """
 Abs Add And ArgMax ArgMin BatchNormalization Cast Ceil Clip Concat Constant Div Dropout Elu
 Equal Erf Exp Flatten Floor Gather Gelu Gemm Greater GreaterOrEqual HardSigmoid HardSwish
 Identity IsInf IsNaN LayerNormalization LeakyRelu Less LessOrEqual Log LogSoftmax MatMul Max
@@ -27,18 +27,18 @@ Mean Min Mish Mul Neg Not Or PRelu Pow Reciprocal ReduceL2 ReduceLogSumExp Reduc
 ReduceMin ReduceProd ReduceSum Relu Reshape Round Selu Shape Sigmoid Sign Slice Softmax
 Softplus Softsign Split Sqrt Squeeze Sub Sum Tanh Transpose Unsqueeze Where Xor
 """
-_TABULAR = """
+_ML_OPS = """
 ArrayFeatureExtractor Binarizer CategoryMapper FeatureVectorizer Imputer LabelEncoder
 LinearClassifier LinearRegressor Normalizer OneHotEncoder Scaler SVMClassifier SVMRegressor
 TreeEnsembleClassifier TreeEnsembleRegressor ZipMap
 """
 _OPERATORS = {
-    "": frozenset(_PLAIN.split()),
-    "ai.onnx": frozenset(_PLAIN.split()),
-    "ai.onnx.ml": frozenset(_TABULAR.split()),
+    "": frozenset(_STANDARD_OPS.split()),
+    "ai.onnx": frozenset(_STANDARD_OPS.split()),
+    "ai.onnx.ml": frozenset(_ML_OPS.split()),
 }
 """The allowed operators by domain. The first two names mean the same domain."""
-_LARGEST = 1 << 31
+_ID_LIMIT = 1 << 31
 """The exclusive upper bound for tree and node IDs."""
 
 
@@ -56,7 +56,7 @@ def check_onnx(content: bytes, columns: int) -> None:
     widths = _widths(model, columns)
     for node in model.graph.node:
         # Where the width is not known, ONNX Runtime compares it with the trees when it predicts.
-        _check_node(node, widths.get(node.input[0] if node.input else "", _LARGEST))
+        _check_node(node, widths.get(node.input[0] if node.input else "", _ID_LIMIT))
 
 
 def _widths(model: Any, columns: int) -> dict[str, int]:
@@ -135,17 +135,17 @@ def _check_node(node: Any, columns: int) -> None:
 
 def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
     """Raises DamagedData if the trees have cycles, unreachable nodes or unknown columns."""
-    tree, number = _whole_numbers(values, "nodes_treeids"), _whole_numbers(values, "nodes_nodeids")
+    tree, number = _int_attribute(values, "nodes_treeids"), _int_attribute(values, "nodes_nodeids")
     modes = np.array(values["nodes_modes"].strings)
     names = ("nodes_truenodeids", "nodes_falsenodeids", "nodes_featureids")
-    yes, no, column = (_whole_numbers(values, name) for name in names)
+    yes, no, column = (_int_attribute(values, name) for name in names)
     if len({len(part) for part in (tree, number, modes, yes, no, column)}) != 1:
         raise DamagedData("the attributes of its trees differ in length")
-    keys = tree * _LARGEST + number
+    keys = tree * _ID_LIMIT + number
     if len(np.unique(keys)) != len(keys):
         raise DamagedData("its trees have duplicate nodes")
     left, right = (
-        np.where(modes == b"LEAF", LEAF, _places(keys, tree * _LARGEST + child))
+        np.where(modes == b"LEAF", LEAF, _find_indexes(keys, tree * _ID_LIMIT + child))
         for child in (yes, no)
     )
     roots = np.flatnonzero(np.append(True, np.diff(tree) != 0)) if len(tree) else tree
@@ -154,16 +154,16 @@ def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
     check_splits(left, column, columns)
 
 
-def _places(keys: Ints, targets: Ints) -> Ints:
+def _find_indexes(keys: Ints, targets: Ints) -> Ints:
     """Returns each target's index in ``keys``, or ``len(keys)`` if it is not found."""
     order = np.argsort(keys)
     nearest = np.minimum(np.searchsorted(keys, targets, sorter=order), len(keys) - 1)
     return np.where(keys[order[nearest]] == targets, order[nearest], len(keys))
 
 
-def _whole_numbers(values: Mapping[str, Any], name: str) -> Ints:
+def _int_attribute(values: Mapping[str, Any], name: str) -> Ints:
     """Reads an attribute with one integer per node. Raises DamagedData if one is out of range."""
     array = np.array(values[name].ints, dtype=np.int64)
-    if array.size and not 0 <= array.min() <= array.max() < _LARGEST:
+    if array.size and not 0 <= array.min() <= array.max() < _ID_LIMIT:
         raise DamagedData(f"{name} are out of range")
     return array

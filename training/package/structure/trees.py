@@ -15,7 +15,7 @@ from tondo.training.package.arrays import Ints
 from tondo.training.package.runtimes.trees import CHOICES, TRANSFORMS
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reached
 
-_BY_NODE = ("column", "left", "split", "score")
+_NODE_FIELDS = ("column", "left", "split", "score")
 
 
 def check_trees(path: Path, columns: int) -> None:
@@ -24,9 +24,9 @@ def check_trees(path: Path, columns: int) -> None:
         arrays = load(path.read_bytes())
     except SafetensorError as error:
         raise DamagedData(f"it is truncated or not a safetensors file: {error}") from error
-    column, left, split, score = (arrays[name] for name in _BY_NODE)
+    column, left, split, score = (arrays[name] for name in _NODE_FIELDS)
     roots, depth, transform, *parts = arrays["about"].tolist()
-    values = _checked_values(arrays, columns)
+    values = _validate_choices(arrays, columns)
     if not 0 <= transform < len(TRANSFORMS) or roots % len(arrays["base"]):
         raise DamagedData("its trees do not match its scores")
     if parts not in ([], [len(arrays["base"])]):
@@ -49,7 +49,7 @@ def check_trees(path: Path, columns: int) -> None:
         raise DamagedData("a tree leaf has a split")
 
 
-def _checked_values(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
+def _validate_choices(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
     """Validates the category tables and returns the number of values that nodes can read."""
     width = 2 * columns + 1
     for name, table in arrays.items():

@@ -11,8 +11,8 @@ from tondo.features.errors import DamagedData
 
 _NUMBERS = {b"i": "b", b"U": "B", b"I": "h", b"l": "i", b"L": "q", b"d": "f", b"D": "d"}
 """Markers of numbers as ``struct`` codes; all are big-endian."""
-_PLAIN = {b"Z": None, b"T": True, b"F": False}
-_DEEPEST = 32
+_LITERALS = {b"Z": None, b"T": True, b"F": False}
+_MAX_DEPTH = 32
 
 
 def read_ubjson(content: bytes) -> Any:
@@ -20,14 +20,14 @@ def read_ubjson(content: bytes) -> Any:
 
     Raises DamagedData if the content is truncated, invalid or nested too deeply.
     """
-    reader = _Reader(content)
+    reader = _UbjsonParser(content)
     value = reader.value(reader.marker(), 0)
     if reader.left:
         raise DamagedData(f"{reader.left} bytes follow the end of the model")
     return value
 
 
-class _Reader:
+class _UbjsonParser:
     def __init__(self, content: bytes) -> None:
         self._content = content
         self._offset = 0
@@ -40,12 +40,12 @@ class _Reader:
         return self._take(1)
 
     def value(self, marker: bytes, depth: int) -> Any:
-        if depth > _DEEPEST:
-            raise DamagedData(f"it is nested deeper than {_DEEPEST} levels")
+        if depth > _MAX_DEPTH:
+            raise DamagedData(f"it is nested deeper than {_MAX_DEPTH} levels")
         if marker in _NUMBERS:
             return self._number(marker)
-        if marker in _PLAIN:
-            return _PLAIN[marker]
+        if marker in _LITERALS:
+            return _LITERALS[marker]
         if marker == b"S":
             return self._text()
         if marker == b"{":

@@ -17,7 +17,7 @@ _BOOSTERS = (
 @cache
 def register_boosters() -> None:
     """Registers the converters of the libraries that are installed."""
-    _mend_histograms()
+    _patch_histogram_converter()
     if is_missing("onnxmltools"):
         return
     from skl2onnx import update_registered_converter
@@ -48,7 +48,7 @@ def register_boosters() -> None:
         )
 
 
-def _mend_histograms() -> None:
+def _patch_histogram_converter() -> None:
     """Patches skl2onnx's histogram boosting converter, which writes a bool instead of an int."""
     from skl2onnx.common import tree_ensemble
 

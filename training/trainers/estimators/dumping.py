@@ -13,14 +13,16 @@ from typing import Any
 
 from tondo.features.system.project_folders import import_folders
 from tondo.training.package.mlflow import CODE
-from tondo.training.trainers.estimators.opaque import foreign_code
+from tondo.training.trainers.estimators.opaque import find_custom_code
 
 
 def dump_estimator(estimator: Any, file: Path) -> None:
     """Pickles an estimator, with the custom code that the model's process could not import."""
     import joblib
 
-    names = {getattr(code, "__module__", None) or "builtins" for code in foreign_code(estimator)}
+    names = {
+        getattr(code, "__module__", None) or "builtins" for code in find_custom_code(estimator)
+    }
     local = [name for name in sorted(names) if not _is_installed(name)]
     if not local:
         with suppress(PicklingError, AttributeError):  # a lambda, or a nested function
@@ -32,7 +34,7 @@ def dump_estimator(estimator: Any, file: Path) -> None:
         from joblib.externals import cloudpickle
     with ExitStack() as stack:
         # Include the project's other modules, since custom code may import helpers from them.
-        for module in _modules_near(local):
+        for module in _project_modules(local):
             cloudpickle.register_pickle_by_value(module)
             stack.callback(cloudpickle.unregister_pickle_by_value, module)
         file.write_bytes(cloudpickle.dumps(estimator))
@@ -47,7 +49,7 @@ def _is_installed(name: str) -> bool:
     return is_standard or not {"site-packages", "dist-packages", CODE}.isdisjoint(Path(file).parts)
 
 
-def _modules_near(names: Sequence[str]) -> list[ModuleType]:
+def _project_modules(names: Sequence[str]) -> list[ModuleType]:
     """The loaded modules of the projects that these modules are in."""
     files = {name: getattr(module, "__file__", None) for name, module in [*sys.modules.items()]}
     projects = {import_folders(Path(file))[1] for name in names if (file := files.get(name))}

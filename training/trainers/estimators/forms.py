@@ -22,14 +22,14 @@ from tondo.training.package.fitted_types import (
 )
 from tondo.training.package.input_remarks import unknown_categories_remark
 from tondo.training.package.structure.ubjson import read_ubjson
-from tondo.training.trainers.estimators.readers import Reader, readers_behind_code
+from tondo.training.trainers.estimators.readers import InputStep, downstream_readers
 
 Form = dict[str, Any]
 """A column's input type, in the format that ``own_code.estimator`` expects."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Forms:
+class InputForms:
     """An estimator's columns, any special input types by column name, and import remarks."""
 
     columns: tuple[MatrixColumn, ...]
@@ -38,11 +38,11 @@ class Forms:
 
 
 def forms_of(
-    readers: Sequence[Reader],
+    readers: Sequence[InputStep],
     columns: Sequence[MatrixColumn],
     rows: FamilyRows,
     signature: Mapping[str, str],
-) -> Forms:
+) -> InputForms:
     """Converts the columns of an imported estimator. Raises BadInput if one cannot be converted.
 
     ``signature`` has MLflow's type for each column, if MLflow saved the estimator.
@@ -55,12 +55,12 @@ def forms_of(
         column_readers = [reader for reader in readers if name in reader.names]
         if name in pandas:
             column = as_categories(column, pandas[name], rows)
-            form = _spelled("category", column, pandas[name]) | _category_options(
+            form = _categorical_form("category", column, pandas[name]) | _category_options(
                 column_readers, name
             )
             remarks.append(unknown_categories_remark(column, form["texts"], rows))
         elif name in encoded:
-            column, form = _encoded(column, encoded[name], column_readers, rows)
+            column, form = _convert_encoder_input(column, encoded[name], column_readers, rows)
             if encoded[name].dtype != np.float32:  # float32 categories match only after rounding
                 categories = (form or {}).get("texts", encoded[name].tolist())
                 remarks.append(unknown_categories_remark(column, categories, rows))
@@ -74,19 +74,19 @@ def forms_of(
                 column = as_numbers(column, rows)
             elif signature.get(name) == "string" and not all(map(_reads_numbers, column_readers)):
                 column = as_texts(column, rows)
-            column, form = _plain(column, column_readers, rows)
+            column, form = _convert_plain_input(column, column_readers, rows)
             if name in signature and rows.dtype(column) in NUMERIC:
                 dtype = "int" if column.conversion else rows.dtype(column)  # codes as text
-                form = _signed(signature[name], dtype, column_readers) or form
+                form = _signature_form(signature[name], dtype, column_readers) or form
             if form and form["dtype"] == "int64":
                 column = as_type(column, "int64", rows)
         converted.append(column)
         if form:
             forms[name] = form
-    return Forms(tuple(converted), forms, [*filter(None, remarks)])
+    return InputForms(tuple(converted), forms, [*filter(None, remarks)])
 
 
-def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:
+def encoder_categories(readers: Sequence[InputStep]) -> dict[str, Any]:
     """Returns each column's encoder categories, including None or NaN if seen in training."""
     by_column: dict[str, Any] = {}
     for reader in readers:
@@ -99,7 +99,7 @@ def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:
     return by_column
 
 
-def notable_values(readers: Sequence[Reader]) -> dict[str, list[Any]]:
+def notable_values(readers: Sequence[InputStep]) -> dict[str, list[Any]]:
     """Returns each column's special values: categories and missing-value markers."""
     values = defaultdict[str, list[Any]](list)
     for name, categories in encoder_categories(readers).items():
@@ -113,7 +113,7 @@ def notable_values(readers: Sequence[Reader]) -> dict[str, list[Any]]:
     return values
 
 
-def split_thresholds(readers: Sequence[Reader]) -> dict[str, list[float]]:
+def split_thresholds(readers: Sequence[InputStep]) -> dict[str, list[float]]:
     """For each column, the thresholds at which trees split it."""
     thresholds = defaultdict(list)
     for reader in readers:
@@ -130,7 +130,7 @@ def quantile_levels(estimator: Any) -> list[float]:
     for attribute in ("best_estimator_", "regressor_", "final_estimator_"):
         if hasattr(estimator, attribute):
             return quantile_levels(getattr(estimator, attribute))
-    library = Reader(estimator, ()).library
+    library = InputStep(estimator, ()).library
     if library == "lightgbm":
         return lightgbm_files.quantile_levels(lightgbm_text(estimator))
     if library == "xgboost":
@@ -152,7 +152,7 @@ def _catboost_levels(loss: str) -> list[float]:
     return [float(level) for level in alpha[1].split(",")] if alpha else [0.5]
 
 
-def _splits(reader: Reader) -> Iterator[tuple[int, float]]:
+def _splits(reader: InputStep) -> Iterator[tuple[int, float]]:
     step = reader.step
     if reader.library == "lightgbm":
         for index, values in lightgbm_files.split_thresholds(lightgbm_text(step)).items():
@@ -188,11 +188,11 @@ def _learner(model: Any) -> Any:
     return read_ubjson(bytes(xgboost_booster(model).save_raw("ubj")))["learner"]
 
 
-def _name(reader: Reader, index: int) -> str | None:
+def _name(reader: InputStep, index: int) -> str | None:
     return reader.names[index] if index < len(reader.names) else None
 
 
-def _encoders(reader: Reader) -> Iterator[tuple[str | None, Any]]:
+def _encoders(reader: InputStep) -> Iterator[tuple[str | None, Any]]:
     step = reader.step
     if reader.library != "sklearn":
         return
@@ -205,7 +205,7 @@ def _encoders(reader: Reader) -> Iterator[tuple[str | None, Any]]:
 
 
 def _pandas_categories(
-    reader: Reader, columns: Mapping[str, MatrixColumn], rows: FamilyRows
+    reader: InputStep, columns: Mapping[str, MatrixColumn], rows: FamilyRows
 ) -> Iterator[tuple[str, list[Any]]]:
     """Yields each pandas categorical column seen by XGBoost or LightGBM, with its categories."""
 
@@ -234,7 +234,7 @@ def _pandas_categories(
     return ((name, values) for index, values in stored.items() if (name := _name(reader, index)))
 
 
-def _category_options(readers: Sequence[Reader], name: str) -> Form:
+def _category_options(readers: Sequence[InputStep], name: str) -> Form:
     """Whether a column's categories are ordered, and their type if it matters."""
     options: Form = {"ordered": False, "category_dtype": None}
     for reader in readers:
@@ -247,12 +247,12 @@ def _category_options(readers: Sequence[Reader], name: str) -> Form:
     return options
 
 
-def _spelled(dtype: str, column: MatrixColumn, categories: Sequence[Any]) -> Form:
+def _categorical_form(dtype: str, column: MatrixColumn, categories: Sequence[Any]) -> Form:
     return {"dtype": dtype, "texts": list(column.categories or ()), "categories": list(categories)}
 
 
-def _encoded(
-    column: MatrixColumn, categories: Any, readers: Sequence[Reader], rows: FamilyRows
+def _convert_encoder_input(
+    column: MatrixColumn, categories: Any, readers: Sequence[InputStep], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
     """Converts an encoder's input column. Encoders compare types as well as values."""
     values = categories.tolist()
@@ -266,7 +266,7 @@ def _encoded(
         if rows.dtype(column) == TEXT:
             return column, {"dtype": "object", "none": is_none}
         column = as_categories(column, non_null, rows)
-        return column, {**_spelled("object", column, non_null), "none": is_none}
+        return column, {**_categorical_form("object", column, non_null), "none": is_none}
     column = as_numbers(column, rows)
     integers = {each for each in non_null if isinstance(each, int)}
     if len(set(map(float, integers))) < len(integers):  # float64 cannot tell these ids apart
@@ -279,15 +279,15 @@ def _encoded(
     return column, {"dtype": "float32"} if categories.dtype == np.float32 else None
 
 
-def _plain(
-    column: MatrixColumn, readers: Sequence[Reader], rows: FamilyRows
+def _convert_plain_input(
+    column: MatrixColumn, readers: Sequence[InputStep], rows: FamilyRows
 ) -> tuple[MatrixColumn, Form | None]:
     """Converts a column for which the estimator stores no categories."""
     dtype = rows.dtype(column)
     if dtype == TEXT and readers and all(map(_reads_numbers, readers)):
         return as_numbers(column, rows), None
     if dtype == TEXT:
-        is_none = _imputes_none(readers) or _knows_none_behind_code(column, readers, rows)
+        is_none = _imputes_none(readers) or _passes_none_downstream(column, readers, rows)
         return column, {"dtype": "object", "none": True} if is_none else None
     if dtype not in NUMERIC or not any(reader.runs_user_code for reader in readers):
         return column, None
@@ -298,7 +298,7 @@ def _plain(
     return column, {"dtype": "int64" if dtype == "int" else "bool"}
 
 
-def _signed(kind: str, dtype: str, readers: Sequence[Reader]) -> Form | None:
+def _signature_form(kind: str, dtype: str, readers: Sequence[InputStep]) -> Form | None:
     """Returns the input type for MLflow type ``kind``, or None if irrelevant or lossy."""
     if kind == "float":
         return {"dtype": "float32"}
@@ -311,7 +311,7 @@ def _signed(kind: str, dtype: str, readers: Sequence[Reader]) -> Form | None:
     return {"dtype": "bool"} if kind == "boolean" and dtype == "bool" else None
 
 
-def _reads_numbers(reader: Reader) -> bool:
+def _reads_numbers(reader: InputStep) -> bool:
     """Whether a step was fitted on numbers, or only hands its inputs to other steps."""
     step = reader.step
     if hasattr(step, "statistics_"):
@@ -320,17 +320,17 @@ def _reads_numbers(reader: Reader) -> bool:
     return not (reader.runs_user_code or reads_words)
 
 
-def _knows_none_behind_code(
-    column: MatrixColumn, readers: Sequence[Reader], rows: FamilyRows
+def _passes_none_downstream(
+    column: MatrixColumn, readers: Sequence[InputStep], rows: FamilyRows
 ) -> bool:
     """Whether None or "None" passed through custom code to a later step during training."""
-    downstream = [reader for reader in readers_behind_code(readers) if column.name in reader.names]
+    downstream = [reader for reader in downstream_readers(readers) if column.name in reader.names]
     texts = {str(each) for each in encoder_categories(downstream).get(column.name, ())}
     is_category = "None" in texts and "nan" not in texts and "None" not in rows.distinct(column)
     return is_category or _imputes_none(downstream)
 
 
-def _imputes_none(readers: Sequence[Reader]) -> bool:
+def _imputes_none(readers: Sequence[InputStep]) -> bool:
     return any(getattr(reader.step, "missing_values", np.nan) is None for reader in readers)
 
 

@@ -20,16 +20,16 @@ from tondo.training.package.columns import (
 )
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code.values import frame_of_values
-from tondo.training.trainers.estimators.reference import NoAnswer, Reference
+from tondo.training.trainers.estimators.reference import NoAnswer, ReferenceEstimator
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_ROWS = 1_000
+_SAMPLE_ROWS = 1_000
 
 
-def needed_numbers(
-    dataset: Dataset, reference: Reference, codes: Container[str]
+def required_medians(
+    dataset: Dataset, reference: ReferenceEstimator, codes: Container[str]
 ) -> dict[str, float]:
     """Returns the training median of each numeric column that the estimator requires.
 
@@ -42,7 +42,7 @@ def needed_numbers(
         if train.dtype(column) in NUMERIC
     }
     # Use the most complete row, because a missing string can also make the estimator fail.
-    rows = frame_of_values(dataset.plan, dataset.inputs, train.table.slice(0, _ROWS))
+    rows = frame_of_values(dataset.plan, dataset.inputs, train.table.slice(0, _SAMPLE_ROWS))
     base_row = rows.iloc[[int(rows.isna().sum(axis=1).argmin())]].copy()
     for name, median in medians.items():
         base_row[name] = median
@@ -68,7 +68,7 @@ def _median(values: Floats, *, is_code: bool) -> float:
     return float(np.quantile(observed, 0.5, method="lower") if is_code else np.median(observed))
 
 
-def filled(dataset: Dataset, values: dict[str, float]) -> Dataset:
+def impute_missing(dataset: Dataset, values: dict[str, float]) -> Dataset:
     """Returns the dataset with missing values replaced by ``values``, keyed by column name."""
     types = output_types(dataset.plan)
 

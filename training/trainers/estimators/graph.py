@@ -22,12 +22,12 @@ from tondo.training.package.columns import OTHER
 from tondo.training.trainers.estimators.readers import selected_names
 
 OPSET = {"": 18, "ai.onnx.ml": 3}
-Typed = Callable[[Any], Any]
+FrameConverter = Callable[[Any], Any]
 """Converts a data frame to the types that an estimator was fitted on."""
 _MATRIX = "matrix"
-_MOST_CELLS = 5_000_000
+_MAX_CELLS = 5_000_000
 """The maximum number of cells in a lookup table."""
-_VARIED_TEXTS = 20
+_PROBE_STRINGS = 20
 
 
 class NotConvertible(BadInput):
@@ -46,7 +46,9 @@ class Graph:
     columns: Mapping[str, Sequence[str] | None]
 
 
-def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: Typed) -> Graph:
+def graph_of(
+    pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: FrameConverter
+) -> Graph:
     """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
 
     ``frame`` holds sample rows, and ``texts`` maps each string column to its known values. Raises
@@ -60,15 +62,15 @@ def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], type
         names = list(pipeline.feature_names_in_)
         if any(name in texts for name in names):
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
-        model = converted(_without_names(pipeline), len(names))
+        model = convert_to_onnx(_without_names(pipeline), len(names))
         return Graph(model.SerializeToString(), dict.fromkeys(names))
     parts = [*_parts(steps[0], frame, texts, typed)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     positions = {name: position for position, name in enumerate(columns)}
-    builder = _Builder(len(positions))
+    builder = _GraphBuilder(len(positions))
     for part in parts:
         builder.add(part, [positions[name] for name in part.names])
-    body = converted(Pipeline(pipeline.steps[1:]), builder.width)
+    body = convert_to_onnx(Pipeline(pipeline.steps[1:]), builder.width)
     return Graph(builder.joined(body), {name: texts.get(name) for name in columns})
 
 
@@ -93,7 +95,7 @@ def _without_names(estimator: Any) -> Any:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Part:
+class _TransformerPart:
     """A transformer with its input columns and output width.
 
     ``tables`` holds one lookup table per string column.
@@ -106,8 +108,8 @@ class _Part:
 
 
 def _parts(
-    columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: Typed
-) -> Iterator[_Part]:
+    columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: FrameConverter
+) -> Iterator[_TransformerPart]:
     weights = columns.transformer_weights or {}
     for name, transformer, selected in columns.transformers_:
         names = selected_names(selected, list(columns.feature_names_in_))
@@ -119,23 +121,23 @@ def _parts(
         if text_columns and len(text_columns) < len(names):
             raise NotConvertible(f"{name} reads numbers together with texts")
         if text_columns:
-            tables = _tables(name, transformer, selected, frame, texts, names, typed)
-            yield _Part(names, transformer, tables[0].shape[1], tables)
+            tables = _lookup_tables(name, transformer, selected, frame, texts, names, typed)
+            yield _TransformerPart(names, transformer, tables[0].shape[1], tables)
         elif isinstance(transformer, str):  # passthrough
-            yield _Part(names, None, len(names))
+            yield _TransformerPart(names, None, len(names))
         else:
             sample = _dense(transformer.transform(typed(frame[names].iloc[:1])))
-            yield _Part(names, transformer, sample.shape[1])
+            yield _TransformerPart(names, transformer, sample.shape[1])
 
 
-def _tables(
+def _lookup_tables(
     name: str,
     transformer: Any,
     selected: Any,
     frame: Any,
     texts: Mapping[str, Sequence[str]],
     names: Sequence[str],
-    typed: Typed,
+    typed: FrameConverter,
 ) -> list[Floats]:
     """Builds one lookup table per column, with zeros in the outputs of the other columns.
 
@@ -146,7 +148,7 @@ def _tables(
     selector: Any = selected if isinstance(selected, str) else list(names)
     base_row, tables = frame[list(names)].iloc[:1], list[Floats]()
     for column in names:
-        probes = _unknown(texts[column])
+        probes = _unseen_variants(texts[column])
         values = [*probes, *texts[column], OTHER, np.nan]
         rows = base_row.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
@@ -167,9 +169,9 @@ def _tables(
     return [np.where(mask, table, 0.0) for table, mask in zip(tables, masks, strict=True)]
 
 
-def _unknown(texts: Sequence[str]) -> list[str]:
+def _unseen_variants(texts: Sequence[str]) -> list[str]:
     """Returns variants of the known strings, to detect steps that normalize or tokenize text."""
-    vocabulary, sample = {*texts}, texts[:: max(1, len(texts) // _VARIED_TEXTS)]
+    vocabulary, sample = {*texts}, texts[:: max(1, len(texts) // _PROBE_STRINGS)]
     variants = [f"{a} {b}" for a, b in pairwise(sample)]
     for text in sample:
         variants += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
@@ -183,7 +185,7 @@ def _dense(values: Any) -> Floats:
     return array.reshape(len(array), -1)
 
 
-class _Builder:
+class _GraphBuilder:
     """Assembles an ONNX graph from transformers. ``width`` is their total output width."""
 
     def __init__(self, columns: int) -> None:
@@ -194,7 +196,7 @@ class _Builder:
         self._graphs: list[Any] = []
         self._outputs: list[str] = []
 
-    def add(self, part: _Part, places: Sequence[int]) -> None:
+    def add(self, part: _TransformerPart, places: Sequence[int]) -> None:
         """Adds the nodes that apply a transformer to the given matrix columns."""
         self.width += part.width
         if part.tables:
@@ -205,17 +207,17 @@ class _Builder:
         steps = [step for _, step in getattr(part.transformer, "steps", [("", part.transformer)])]
         for step in steps:
             if step is not None and step != "passthrough":
-                values = self._transformed(step, values)
+                values = self._add_numeric_step(step, values)
         self._outputs.append(values)
 
-    def _transformed(self, transformer: Any, values: str) -> str:
+    def _add_numeric_step(self, transformer: Any, values: str) -> str:
         """Adds the nodes for a numeric transformer and returns the name of their output."""
         if type(transformer).__name__ == "SimpleImputer" and not transformer.add_indicator:
             fill_values = transformer.statistics_.astype(np.float64)
             if not np.isnan(fill_values).any() and np.isnan(transformer.missing_values):
                 missing = self._node("IsNaN", values)
                 return self._node("Where", missing, self._constant(fill_values), values)
-        model = converted(transformer, transformer.n_features_in_, is_exact=True)
+        model = convert_to_onnx(transformer, transformer.n_features_in_, is_exact=True)
         model = compose.add_prefix(model, f"part{len(self._graphs)}_")
         self._graphs.append(model.graph)
         start = helper.make_node("Identity", [values], [model.graph.input[0].name])
@@ -232,7 +234,7 @@ class _Builder:
         matrix = helper.make_tensor_value_info(_MATRIX, TensorProto.FLOAT, [None, self._columns])
         nodes = [*self._nodes, *(n for graph in self._graphs for n in graph.node), *joined]
         graph = helper.make_graph(
-            _in_order([*nodes, *body.graph.node], _MATRIX),
+            _topological_sort([*nodes, *body.graph.node], _MATRIX),
             "pipeline",
             [matrix],
             list(body.graph.output),
@@ -249,7 +251,7 @@ class _Builder:
     def _look_up(self, tables: Sequence[Floats], positions: Sequence[int]) -> None:
         lookups = []
         for table, position in zip(tables, positions, strict=True):
-            if table.size > _MOST_CELLS:
+            if table.size > _MAX_CELLS:
                 raise NotConvertible(f"it makes {table.size:,} numbers of texts")
             code = self._node(
                 "Gather", _MATRIX, self._constant(np.array(position, np.int64)), axis=1
@@ -275,7 +277,7 @@ class _Builder:
         return name
 
 
-def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
+def convert_to_onnx(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
     """Converts a numeric estimator to ONNX, with float64 inputs if ``is_exact``, else float32.
 
     Raises NotConvertible.
@@ -302,7 +304,7 @@ def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
     return model
 
 
-def _in_order(nodes: Sequence[Any], matrix: str) -> list[Any]:
+def _topological_sort(nodes: Sequence[Any], matrix: str) -> list[Any]:
     """Sorts nodes topologically."""
     outputs = {name for node in nodes for name in node.output}
     available, waiting, ordered = {matrix}, list(nodes), list[Any]()

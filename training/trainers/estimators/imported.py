@@ -18,9 +18,9 @@ from tondo.training.package.columns import MatrixColumn, compile_table
 from tondo.training.package.file_columns import has_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
 from tondo.training.package.input_remarks import position_remark
-from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
+from tondo.training.package.intake import KINDS, ExternalModel, ImportSpec, verify_model_file
 from tondo.training.package.lightgbm_files import check_objective
-from tondo.training.package.mlflow import Logged
+from tondo.training.package.mlflow import MlflowSettings
 from tondo.training.package.output_matching import levels_remark, outputs_remark
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
@@ -31,14 +31,14 @@ from tondo.training.trainers.estimators.forms import (
     quantile_levels,
     xgboost_booster,
 )
-from tondo.training.trainers.estimators.opaque import foreign_code, why_opaque
+from tondo.training.trainers.estimators.opaque import find_custom_code, why_opaque
 from tondo.training.trainers.estimators.readers import (
-    Reader,
+    InputStep,
     input_names_of,
     readers_of,
     used_names,
 )
-from tondo.training.trainers.estimators.reference import Reference
+from tondo.training.trainers.estimators.reference import ReferenceEstimator
 from tondo.training.trainers.estimators.spellings import spelling_remarks
 from tondo.training.trainers.given import (
     MEDIAN,
@@ -48,15 +48,15 @@ from tondo.training.trainers.given import (
     file_model,
 )
 from tondo.training.trainers.port import FittedModel
-from tondo.training.trainers.sklearn import Usage, check_probabilities, model_of
+from tondo.training.trainers.sklearn import EstimatorUsage, check_probabilities, convert_estimator
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
 
-def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> FittedModel:
+def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -> FittedModel:
     """Imports an estimator or booster. Raises BadInput if it does not match the family."""
-    library, is_booster = Reader(estimator, ()).library, type(estimator).__name__ == "Booster"
+    library, is_booster = InputStep(estimator, ()).library, type(estimator).__name__ == "Booster"
     _check_method(options.logged.method, dataset)
     levels = quantile_levels(estimator) if dataset.answer.kind == "quantiles" else []
     check_levels(levels, dataset.answer)
@@ -66,11 +66,11 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     is_array = not names and _reads_texts_by_position(estimator, dataset)
     if is_array:
         names = used = [column.name for column in dataset.columns]
-    dataset = reading(dataset, used, _input_count(estimator))
+    dataset = select_inputs(dataset, used, _input_count(estimator))
     if is_booster and library == "xgboost":  # a raw booster cannot read data frames
         if opaque := why_opaque(estimator, {}):
             raise BadInput(opaque, "Call it from a custom class: see custom_model.")
-        return _native(estimator, library, dataset, options, ())
+        return _to_native_model(estimator, library, dataset, options, ())
     if library == "lightgbm":
         settings = estimator.params if is_booster else vars(estimator)
         check_objective(settings.get("objective"), dataset.answer)
@@ -78,8 +78,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     match = match_classes(classes, dataset.answer, options.classes)
     readers = readers_of(estimator, names or [column.name for column in dataset.inputs])
     dtype = "object" if is_array else "float64"
-    usage = Usage(bool(names), match.indexes if match else None, readers, dtype=dtype)
-    native = partial(_native, estimator, library, dataset, options, classes)
+    usage = EstimatorUsage(bool(names), match.indexes if match else None, readers, dtype=dtype)
+    native = partial(_to_native_model, estimator, library, dataset, options, classes)
     remarks: list[str] = []
     if names:
         forms = forms_of(readers, dataset.inputs, family_rows(dataset), options.logged.types)
@@ -88,11 +88,11 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     if (is_array or not names) and not options.logged.columns:
         remarks.append(position_remark(dataset.plan, dataset.inputs))
     is_native = library in ("lightgbm", "xgboost")
-    fitted = model_of(estimator, dataset, usage, native if is_native else None)
+    fitted = convert_estimator(estimator, dataset, usage, native if is_native else None)
     assert fitted.expected is not None
     if names and fitted.framework == "python":
         _check_integers(estimator, replace(dataset, inputs=fitted.columns), usage, options.logged)
-        if next(foreign_code(estimator), None) is not None:
+        if next(find_custom_code(estimator), None) is not None:
             encoded = {name for name, form in usage.forms.items() if "texts" in form}
             encoded.update(encoder_categories(readers))
             reference = _reference(estimator, usage)
@@ -118,7 +118,9 @@ def _check_method(method: str, dataset: Dataset) -> None:
         )
 
 
-def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logged) -> None:
+def _check_integers(
+    estimator: Any, dataset: Dataset, usage: EstimatorUsage, logged: MlflowSettings
+) -> None:
     """Raises BadInput if predictions differ between the family's floats and MLflow's integers."""
     rows = dataset.frame("validate")
     integers = [name for name in rows if logged.types.get(name) in ("integer", "long")]
@@ -136,25 +138,25 @@ def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logg
         )
 
 
-def _reference(estimator: Any, usage: Usage) -> Reference:
+def _reference(estimator: Any, usage: EstimatorUsage) -> ReferenceEstimator:
     """Wraps an estimator with named columns as a reference for comparisons."""
     classes = None if usage.classes is None else list(usage.classes)
     spec = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
-    return Reference(estimator, spec)
+    return ReferenceEstimator(estimator, spec)
 
 
-def reading(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:
+def select_inputs(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:
     """Selects the dataset's inputs by ``names``, or else its ``count`` numeric columns."""
-    return _named(dataset, names) if names else _numbers(dataset, count)
+    return _select_by_name(dataset, names) if names else _select_numeric(dataset, count)
 
 
-def _named(dataset: Dataset, names: Sequence[str]) -> Dataset:
+def _select_by_name(dataset: Dataset, names: Sequence[str]) -> Dataset:
     """Selects the inputs that an estimator reads, renamed to match the estimator."""
     inputs = zip(match_columns(names, (), dataset.inputs), names, strict=True)
     return replace(dataset, inputs=tuple(replace(column, name=name) for column, name in inputs))
 
 
-def _numbers(dataset: Dataset, count: int | None) -> Dataset:
+def _select_numeric(dataset: Dataset, count: int | None) -> Dataset:
     """Selects the numeric columns, for a model that reads its inputs by position."""
     kinds = kinds_of(dataset.plan, dataset.columns)
     columns = tuple(c for c in dataset.columns if kinds[c.name] == "number")
@@ -213,7 +215,7 @@ def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]
     return [each.item() if isinstance(each, np.generic) else each for each in classes]
 
 
-def _native(
+def _to_native_model(
     model: Any, library: str, dataset: Dataset, options: ImportOptions, classes: Sequence[Any]
 ) -> FittedModel:
     """Converts to the library's native format, which serves faster and has exact explanations."""
@@ -228,9 +230,9 @@ def _native(
                 booster.set_attr(best_iteration=None)
             booster.save_model(file)
         dataset, options = replace(dataset, columns=dataset.inputs), replace(options, fill="")
-        return file_model(file, dataset, options, classes=classes, load=load_here)
+        return file_model(file, dataset, options, classes=classes, load=load_in_process)
 
 
-def load_here(file: Path, expected: Expected) -> GivenModel:
+def load_in_process(file: Path, expected: ImportSpec) -> ExternalModel:
     """Loads and checks a model file in this process, which must already be a child process."""
-    return GivenModel(KINDS[file.suffix], tried(file, expected))
+    return ExternalModel(KINDS[file.suffix], verify_model_file(file, expected))

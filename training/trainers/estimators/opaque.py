@@ -24,7 +24,7 @@ _TRUSTS_PROBES = ContextVar("trusts_probes", default=False)
 
 
 @contextmanager
-def trusting_probes(is_trusting: bool) -> Iterator[None]:
+def trust_probes(is_trusting: bool) -> Iterator[None]:
     """Converts opaque code as earlier releases did, to rebuild a version that they converted."""
     token = _TRUSTS_PROBES.set(is_trusting)
     try:
@@ -41,7 +41,7 @@ def why_opaque(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str
     """
     if _TRUSTS_PROBES.get():
         return ""
-    if (code := next(foreign_code(estimator), None)) is not None:
+    if (code := next(find_custom_code(estimator), None)) is not None:
         name = getattr(code, "__name__", type(code).__name__)
         return f"it runs custom code ({name}), which cannot be converted"
     for name, (transformer, columns) in text_steps.items():
@@ -50,7 +50,7 @@ def why_opaque(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str
     return ""
 
 
-def foreign_code(estimator: Any) -> Iterator[Any]:
+def find_custom_code(estimator: Any) -> Iterator[Any]:
     """Yields an estimator's custom functions, transformers and models."""
     pending, seen = [estimator], dict[int, Any]()
     while pending:
@@ -78,7 +78,7 @@ def foreign_code(estimator: Any) -> Iterator[Any]:
 def _is_lookup(transformer: Any, columns: int) -> bool:
     """Whether each output depends only on which of an encoder's categories one column has."""
     is_encoded = False
-    for step in _flattened(transformer):
+    for step in _leaf_steps(transformer):
         kind = type(step).__name__
         if kind in ("OneHotEncoder", "OrdinalEncoder", "TargetEncoder"):
             is_encoded = True
@@ -89,9 +89,9 @@ def _is_lookup(transformer: Any, columns: int) -> bool:
     return True
 
 
-def _flattened(step: Any) -> Iterator[Any]:
+def _leaf_steps(step: Any) -> Iterator[Any]:
     if hasattr(step, "steps"):
         for _, inner in step.steps:
-            yield from _flattened(inner)
+            yield from _leaf_steps(inner)
     elif step is not None and not isinstance(step, str):
         yield step

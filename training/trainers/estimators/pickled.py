@@ -15,7 +15,7 @@ import orjson
 from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished
 from tondo.features.system.child_failure import ChildFailure
 from tondo.training.caching.values import ValueWriter, read_value
-from tondo.training.package.child import MOST_BYTES, StepTimedOut, ask_child
+from tondo.training.package.child import MAX_CHILD_BYTES, StepTimedOut, ask_child
 from tondo.training.package.mlflow import ARCHIVE, CODE
 from tondo.training.package.own_code.archive import with_modules
 from tondo.training.package.reasons import reason
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
 _SKOPS = ".skops"
 SUFFIXES = (".joblib", ".pickle", ".pkl", _SKOPS, ARCHIVE)
-LOAD_SECONDS, MOST_SECONDS = 60, 900
+LOAD_SECONDS, CONVERSION_SECONDS = 60, 900
 """The timeouts for loading a pickle of up to a gigabyte, and for the whole conversion."""
-_COPIES = 20
+_MEMORY_FACTOR = 20
 """Extra memory allowed for a conversion, as a multiple of the file and dataset size."""
 _ROWS, _MODEL = "rows", "model"
 _HINT = "Check that joblib.load returns a model that can predict. Nothing was registered."
@@ -41,21 +41,25 @@ def is_pickle(file: Path) -> bool:
     return file.suffix.lower() in SUFFIXES
 
 
-def model_in(file: Path, dataset: Dataset, options: ImportOptions | None = None) -> FittedModel:
+def import_pickle(
+    file: Path, dataset: Dataset, options: ImportOptions | None = None
+) -> FittedModel:
     """Imports the estimator in a file, using a child process.
 
     Raises BadInput if it does not fit the dataset, or if reading it exceeds a limit.
     """
     size = file.stat().st_size
     load_seconds = LOAD_SECONDS * (1 + size // 10**9)
-    memory = MOST_BYTES + _COPIES * (size + sum(s.table.nbytes for s in dataset.splits().values()))
+    memory = MAX_CHILD_BYTES + _MEMORY_FACTOR * (
+        size + sum(s.table.nbytes for s in dataset.splits().values())
+    )
     with TemporaryDirectory(prefix="tondo-pickle-") as work_dir:
         folder = Path(work_dir)
         _write(folder / _ROWS, (dataset, options or ImportOptions()))
         arguments = str(file.absolute()), work_dir, str(load_seconds), f"{memory / 1e9:.1f} GB"
         try:
             report = ask_child(
-                f"{__name__}:convert", *arguments, timeout=MOST_SECONDS, memory=memory
+                f"{__name__}:convert", *arguments, timeout=CONVERSION_SECONDS, memory=memory
             )
         except StepTimedOut:
             message = f"{file.name} did not load within the time limit of {load_seconds} s"
@@ -93,16 +97,16 @@ def unpickled_model(
     file: Path, dataset: Dataset, options: ImportOptions, seconds: int = 0
 ) -> FittedModel:
     """Imports a pickle in this process, which exits if loading exceeds ``seconds`` (0: never)."""
-    from tondo.training.trainers.estimators.imported import imported_model, reading
-    from tondo.training.trainers.estimators.saved import saved_model
+    from tondo.training.trainers.estimators.imported import import_estimator, select_inputs
+    from tondo.training.trainers.estimators.saved import import_mlflow_archive
 
     if file.suffix == ARCHIVE:
-        return saved_model(file, dataset, reading)
+        return import_mlflow_archive(file, dataset, select_inputs)
     if options.logged.has_code:
         sys.path.insert(0, str(file.with_name(CODE)))
     with warnings.catch_warnings(record=True, action="always") as caught:
-        estimator = _loaded(file, seconds)
-    fitted = imported_model(estimator, dataset, options)
+        estimator = _load_estimator(file, seconds)
+    fitted = import_estimator(estimator, dataset, options)
     if options.logged.has_code and fitted.framework == "python":
         modules = files_in(file.with_name(CODE))
         fitted = replace(fitted, model=with_modules(fitted.model, CODE, modules))
@@ -114,11 +118,11 @@ def unpickled_model(
     return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
 
 
-def _loaded(file: Path, seconds: int) -> Any:
+def _load_estimator(file: Path, seconds: int) -> Any:
     """Loads a fitted estimator. On timeout, SIGALRM kills the process even inside native code."""
     previous = signal.alarm(seconds)
     try:
-        estimator = _unpickled(file)
+        estimator = _unpickle(file)
     except MemoryError:
         raise
     except (ImportError, AttributeError) as error:
@@ -142,7 +146,7 @@ def _loaded(file: Path, seconds: int) -> Any:
     return estimator
 
 
-def _unpickled(file: Path) -> Any:
+def _unpickle(file: Path) -> Any:
     if file.suffix.lower() == _SKOPS:
         from skops.io import get_untrusted_types, load
 

@@ -14,9 +14,9 @@ from tondo.training.package.columns import NUMERIC, TEXT
 UNSEEN = "a text that the model has not seen"
 _ROWS = 64
 """The approximate number of rows per probe. Values are repeated across rows to reach it."""
-_THRESHOLDS = 128
-_MIXED_ROWS, _GAP_SHARE = 256, 0.2
-_LARGEST = 1e30
+_MAX_THRESHOLDS = 128
+_MIXED_ROWS, _MISSING_FRACTION = 256, 0.2
+_MAX_MAGNITUDE = 1e30
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -59,26 +59,32 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
                 yield Probe(f"the categories of {name}", vary(name, categories))
             yield Probe(f"an unseen {name}", vary(name, [UNSEEN, ""]))
         elif column.dtype in NUMERIC:
-            yield Probe(f"other values of {name}", vary(name, _ordinary(column, frame[name])))
+            yield Probe(
+                f"other values of {name}", vary(name, _ordinary_values(column, frame[name]))
+            )
             if column.dtype != "bool":
-                yield Probe(f"extreme values of {name}", vary(name, _extreme(frame[name])), True)
+                yield Probe(
+                    f"extreme values of {name}", vary(name, _extreme_values(frame[name])), True
+                )
     mixed = frame.iloc[random.integers(0, len(frame), _MIXED_ROWS)].reset_index(drop=True)
     for name, column in columns.items():
         values = mixed[name].iloc[random.permutation(_MIXED_ROWS)].reset_index(drop=True)
-        gaps = random.random(_MIXED_ROWS) < (0 if column.is_filled else _GAP_SHARE)
+        gaps = random.random(_MIXED_ROWS) < (0 if column.is_filled else _MISSING_FRACTION)
         mixed[name] = values.mask(gaps)
     yield Probe("rows with several missing values", mixed)
 
 
-def _ordinary(column: ProbedColumn, values: Any) -> list[float]:
+def _ordinary_values(column: ProbedColumn, values: Any) -> list[float]:
     """Returns in-range test values: known values, and values on both sides of each threshold."""
     if column.dtype == "bool":
         return [0.0, 1.0]
     known_values = [float(each) for each in column.known if not isinstance(each, str)]
     if known_values:  # add values that the model has not seen
         known_values += [max(known_values) + 1, min(known_values) + 0.5]
-    splits = np.unique([each for each in column.thresholds if 1 / _LARGEST < abs(each) < _LARGEST])
-    splits = splits[np.linspace(0, len(splits) - 1, min(len(splits), _THRESHOLDS)).astype(int)]
+    splits = np.unique(
+        [each for each in column.thresholds if 1 / _MAX_MAGNITUDE < abs(each) < _MAX_MAGNITUDE]
+    )
+    splits = splits[np.linspace(0, len(splits) - 1, min(len(splits), _MAX_THRESHOLDS)).astype(int)]
     if column.dtype == "int":
         sides = [np.floor(splits) + step for step in (-1, 0, 1)]
         known_values = [each for each in known_values if each.is_integer()]
@@ -92,11 +98,11 @@ def _ordinary(column: ProbedColumn, values: Any) -> list[float]:
 def _midpoints(values: Any) -> Any:
     """Returns the midpoints between a low-cardinality column's values, where trees split."""
     levels = np.unique(values[np.isfinite(values)])
-    between = (levels[1:] + levels[:-1]) / 2 if len(levels) <= _THRESHOLDS else ()
+    between = (levels[1:] + levels[:-1]) / 2 if len(levels) <= _MAX_THRESHOLDS else ()
     return np.array([float(f"{number:.12g}") for number in between])
 
 
-def _extreme(values: Any) -> list[float]:
+def _extreme_values(values: Any) -> list[float]:
     """Whole numbers around zero and far beyond the range of a column, which float32 can hold."""
     low, high = _bounds(values)
     spread = max(high - low, 1.0)
@@ -105,7 +111,7 @@ def _extreme(values: Any) -> list[float]:
         0.0,
         1.0,
         -1.0,
-        *np.round(np.clip(far, -_LARGEST, _LARGEST)).astype(np.float32).tolist(),
+        *np.round(np.clip(far, -_MAX_MAGNITUDE, _MAX_MAGNITUDE)).astype(np.float32).tolist(),
     ]
 
 

@@ -11,14 +11,14 @@ import numpy as np
 
 Names = Sequence[str | None]
 _LIBRARIES = ("lightgbm", "sklearn", "xgboost")
-_WRAPPED = ("best_estimator_", "regressor_", "estimator_")
+_WRAPPER_ATTRIBUTES = ("best_estimator_", "regressor_", "estimator_")
 
 _FORMULA_COLUMN = re.compile(r"""Q\(["'](.+?)["']\)|`(.+?)`|(?<![."'])\b(\w+)\b(?!\s*\()""")
 """A quoted name, or a word that is not a function, an attribute or a string."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Reader:
+class InputStep:
     """A transformer or model with the column name of each input (None for a derived input)."""
 
     step: Any
@@ -50,7 +50,7 @@ def input_names_of(estimator: Any) -> list[str]:
         return list(estimator.feature_names_ or ())
     if library == "statsmodels":
         return _statsmodels_names(getattr(estimator, "model", estimator))
-    for step in _steps(estimator) or _wrapped(estimator)[:1]:
+    for step in _steps(estimator) or _inner_estimators(estimator)[:1]:
         # A first step like "passthrough" does not record its inputs, but the next one does.
         if (names := input_names_of(step)) or hasattr(step, "n_features_in_"):
             return names
@@ -77,7 +77,9 @@ def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
         return used_names(inner, names)
     if not hasattr(estimator, "transformers_"):
         return list(names)
-    parts = [columns for _, step, columns in estimator.transformers_ if not _is(step, "drop")]
+    parts = [
+        columns for _, step, columns in estimator.transformers_ if not _is_keyword(step, "drop")
+    ]
     chosen = {name for columns in parts for name in selected_names(columns, names)}
     return [name for name in names if name in chosen]
 
@@ -87,19 +89,19 @@ def selected_names(selected: Any, all_names: Sequence[str]) -> list[str]:
     return [all_names[index] for index in _indexes(selected, all_names, len(all_names))]
 
 
-def readers_of(estimator: Any, names: Names) -> list[Reader]:
+def readers_of(estimator: Any, names: Names) -> list[InputStep]:
     """Returns the steps that read any of the named columns, in pipeline order."""
-    readers: list[Reader] = []
+    readers: list[InputStep] = []
     _visit(estimator, names, readers)
     return readers
 
 
-def readers_behind_code(readers: Sequence[Reader]) -> list[Reader]:
+def downstream_readers(readers: Sequence[InputStep]) -> list[InputStep]:
     """Returns the steps downstream of custom code, which may have changed the column values.
 
     Custom code is assumed to preserve column names, or else column order.
     """
-    downstream: list[Reader] = []
+    downstream: list[InputStep] = []
     for reader in readers:
         names: Names = reader.names
         if reader.later_steps:
@@ -108,21 +110,21 @@ def readers_behind_code(readers: Sequence[Reader]) -> list[Reader]:
                 names = [name if name in reader.names else None for name in step_inputs]
             if getattr(first, "n_features_in_", len(names)) == len(names):
                 _visit_steps(reader.later_steps, names, downstream)
-    return [*downstream, *readers_behind_code(downstream)] if downstream else []
+    return [*downstream, *downstream_readers(downstream)] if downstream else []
 
 
-def _visit(step: Any, names: Names, readers: list[Reader]) -> Names:
+def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
     """Collects the readers in a step, and returns its outputs if it passes inputs on."""
-    if not any(names) or _is(step, "drop"):
+    if not any(names) or _is_keyword(step, "drop"):
         return []
-    if step is None or _is(step, "passthrough"):
+    if step is None or _is_keyword(step, "passthrough"):
         return names
     if steps := _steps(step):
         return _visit_steps(steps, names, readers)
     if hasattr(step, "transformers_"):
         return [*_visit_columns(step, names, readers)]
-    readers.append(Reader(step, names))
-    for inner in _wrapped(step):
+    readers.append(InputStep(step, names))
+    for inner in _inner_estimators(step):
         _visit(inner, names, readers)
     kind = type(step).__name__
     if kind == "SimpleImputer":  # it drops the columns that were always empty
@@ -132,7 +134,7 @@ def _visit(step: Any, names: Names, readers: list[Reader]) -> Names:
     return names if kind == "FunctionTransformer" and step.func is None else []
 
 
-def _visit_steps(steps: Sequence[Any], names: Names, readers: list[Reader]) -> Names:
+def _visit_steps(steps: Sequence[Any], names: Names, readers: list[InputStep]) -> Names:
     for index, step in enumerate(steps):
         names = _visit(step, names, readers)
         if readers and readers[-1].step is step and readers[-1].runs_user_code:
@@ -140,7 +142,7 @@ def _visit_steps(steps: Sequence[Any], names: Names, readers: list[Reader]) -> N
     return names
 
 
-def _visit_columns(columns: Any, names: Names, readers: list[Reader]) -> Iterator[str | None]:
+def _visit_columns(columns: Any, names: Names, readers: list[InputStep]) -> Iterator[str | None]:
     all_names = [str(name) for name in getattr(columns, "feature_names_in_", ())]
     for label, step, selected in columns.transformers_:
         indexes = _indexes(selected, all_names, columns.n_features_in_)
@@ -165,7 +167,7 @@ def _steps(estimator: Any) -> list[Any]:
     return [step for _, step in getattr(estimator, "steps", ())]
 
 
-def _wrapped(step: Any) -> list[Any]:
+def _inner_estimators(step: Any) -> list[Any]:
     """Returns the fitted estimators that a search, ensemble or wrapper passes its inputs to."""
     if type(step).__name__ == "FrozenEstimator":
         return [step.estimator]
@@ -179,8 +181,8 @@ def _wrapped(step: Any) -> list[Any]:
     if "estimators_" in attrs:
         members = attrs["estimators_"]
         return list(members.ravel() if isinstance(members, np.ndarray) else members)
-    return [attrs[name] for name in _WRAPPED if attrs.get(name) is not None][:1]
+    return [attrs[name] for name in _WRAPPER_ATTRIBUTES if attrs.get(name) is not None][:1]
 
 
-def _is(step: Any, word: str) -> bool:
+def _is_keyword(step: Any, word: str) -> bool:
     return isinstance(step, str) and step == word

@@ -40,7 +40,7 @@ class NoAnswer(BadInput):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Reference:
+class ReferenceEstimator:
     """The original estimator and its input spec, in the format of ``own_code.estimator``."""
 
     estimator: Any
@@ -57,7 +57,7 @@ class Reference:
 
 def check_equal(
     fitted: FittedModel,
-    reference: Reference,
+    reference: ReferenceEstimator,
     dataset: Dataset,
     expected: Floats,
     columns: Mapping[str, ProbedColumn],
@@ -76,12 +76,12 @@ def check_equal(
 
     def compare(matrix: Any, baseline: Floats, rows: str) -> None:
         if len(matrix):
-            _compare(runtime, matrix, dataset.answer.in_order(baseline), scale, rows, fitted)
+            _compare(runtime, matrix, dataset.answer.sort_quantiles(baseline), scale, rows, fitted)
 
     prepare = compile_table(dataset.plan, fitted.columns)
     compare(prepare(dataset.validate.table), expected, "the validation rows")
     for probe in probes(dataset.frame("validate"), columns):
-        baseline = _answers(reference, probe)
+        baseline = _predict_probe(reference, probe)
         if baseline is not None:
             is_finite = np.isfinite(baseline).reshape(len(baseline), -1).all(axis=1)
             matrix = _matrix(fitted.columns, probe.rows)[is_finite]
@@ -100,7 +100,7 @@ def _scale(expected: Floats, answer: Answer) -> Floats | float:
     return np.asarray(np.where(largest > 0, np.minimum(largest, 1.0), 1.0))
 
 
-def _answers(reference: Reference, probe: Probe) -> Floats | None:
+def _predict_probe(reference: ReferenceEstimator, probe: Probe) -> Floats | None:
     """Returns the predictions for a probe, or None if the estimator rejects extreme values."""
     try:
         return reference.answers(probe.rows)

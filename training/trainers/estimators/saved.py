@@ -24,13 +24,13 @@ from tondo.training.package.own_code.rounding import rounded_in_rows, rounding_r
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.packed_files import files_in
 from tondo.training.trainers.given import family_rows
-from tondo.training.trainers.own_code import packed_code
+from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_TEXTS = "transformers"
+_TRANSFORMERS_FLAVOR = "transformers"
 _MEMORY, _TIME_LIMIT = 8_000_000_000, 30 * SECOND
 _DTYPES = {
     "boolean": "bool",
@@ -39,19 +39,19 @@ _DTYPES = {
     "float": "float32",
     "double": "float64",
 }
-Reading = Callable[["Dataset", Sequence[str], int | None], "Dataset"]
+InputSelector = Callable[["Dataset", Sequence[str], int | None], "Dataset"]
 """Selects a model's inputs, by column names or by column count."""
 
 
-def saved_model(archive: Path, dataset: Dataset, select: Reading) -> FittedModel:
+def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector) -> FittedModel:
     """Imports an archived MLflow folder. MLflow loads the model in a separate process."""
     with TemporaryDirectory() as temp_dir:
         folder = Path(temp_dir)
         with ZipFile(archive) as zip_file:
             zip_file.extractall(folder)
         mlmodel = yaml.safe_load((folder / "MLmodel").read_text())
-        if _TEXTS in mlmodel["flavors"]:
-            kind, model_dataset, remark = "Labels", _text_in(dataset), ""
+        if _TRANSFORMERS_FLAVOR in mlmodel["flavors"]:
+            kind, model_dataset, remark = "Labels", _select_text_column(dataset), ""
         else:
             kind = "Saved"
             model_dataset, remark = _with_signature(mlmodel, dataset, select)
@@ -65,21 +65,21 @@ def saved_model(archive: Path, dataset: Dataset, select: Reading) -> FittedModel
             "why": f"only MLflow can load {' and '.join(mlmodel['flavors'])}",
         }
         code = {"saved.py": Path(served.__file__)}
-        return replace(packed_code(limits, model_dataset, code, files_in(folder)), remark=remark)
+        return replace(pack_code(limits, model_dataset, code, files_in(folder)), remark=remark)
 
 
 def lacks_signature(archive: Path) -> bool:
     """Whether an archived MLflow model has no signature, so its inputs must be guessed."""
     with ZipFile(archive) as zip_file:
         mlmodel = yaml.safe_load(zip_file.read("MLmodel"))
-    return _TEXTS not in mlmodel["flavors"] and not _input_specs(mlmodel)
+    return _TRANSFORMERS_FLAVOR not in mlmodel["flavors"] and not _input_specs(mlmodel)
 
 
 def _input_specs(mlmodel: Mapping[str, Any]) -> list[Any]:
     return list(json.loads((mlmodel.get("signature") or {}).get("inputs") or "[]"))
 
 
-def _text_in(dataset: Dataset) -> Dataset:
+def _select_text_column(dataset: Dataset) -> Dataset:
     """Selects the dataset's only text column, for a text classification pipeline."""
     kinds = kinds_of(dataset.plan, dataset.inputs)
     texts = tuple(column for column in dataset.inputs if kinds[column.name] == "text")
@@ -91,7 +91,7 @@ def _text_in(dataset: Dataset) -> Dataset:
 
 
 def _with_signature(
-    mlmodel: Mapping[str, Any], dataset: Dataset, select: Reading
+    mlmodel: Mapping[str, Any], dataset: Dataset, select: InputSelector
 ) -> tuple[Dataset, str]:
     """The dataset with the inputs of a model's signature, converted to its types, and a remark."""
     specs = _input_specs(mlmodel)
@@ -110,11 +110,13 @@ def _with_signature(
     pairs = zip(
         dataset.inputs, specs * len(dataset.inputs) if is_one_tensor else specs, strict=True
     )
-    inputs = tuple(_converted(column, spec, rows) for column, spec in pairs)
+    inputs = tuple(_convert_column(column, spec, rows) for column, spec in pairs)
     return replace(dataset, inputs=inputs), remark
 
 
-def _converted(column: MatrixColumn, spec: Mapping[str, Any], rows: FamilyRows) -> MatrixColumn:
+def _convert_column(
+    column: MatrixColumn, spec: Mapping[str, Any], rows: FamilyRows
+) -> MatrixColumn:
     """The column for one input of a signature. Raises BadInput if its values do not fit."""
     kind = spec["type"]
     if kind == "string":

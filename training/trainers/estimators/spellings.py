@@ -22,17 +22,17 @@ from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col, Expr, when
 from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed
-from tondo.training.package.file_columns import listed
+from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, compute_column
+from tondo.training.package.file_columns import join_names
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code.values import frame_of_values
-from tondo.training.trainers.estimators.reference import NoAnswer, Reference
+from tondo.training.trainers.estimators.reference import NoAnswer, ReferenceEstimator
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_ROWS, _VALUES, _SECONDS = 48, 12, 30
-_MADE_UP = (98_761, 98_767)
+_ROWS, _VALUES, _TIMEOUT_S = 48, 12, 30
+_DUMMY_VALUES = (98_761, 98_767)
 _WIDTHS = range(2, 11)
 
 
@@ -48,7 +48,7 @@ class _Spelling:
 class _Probe:
     """Tests an estimator by substituting values into column ``name`` of sample rows."""
 
-    reference: Reference
+    reference: ReferenceEstimator
     rows: Any
     name: str
 
@@ -57,7 +57,7 @@ class _Probe:
         reference, column = self.reference, pd.Series(values)
         if is_respelled:
             forms = {n: form for n, form in reference.about["forms"].items() if n != self.name}
-            reference = Reference(reference.estimator, {**reference.about, "forms": forms})
+            reference = ReferenceEstimator(reference.estimator, {**reference.about, "forms": forms})
         elif not isinstance(values[0], str):
             column = column.astype(np.float64)
         rows = pd.concat([self.rows] * len(values), ignore_index=True)
@@ -80,7 +80,10 @@ class _Probe:
 
 
 def spelling_remarks(
-    reference: Reference, dataset: Dataset, served: Sequence[MatrixColumn], encoded: Container[str]
+    reference: ReferenceEstimator,
+    dataset: Dataset,
+    served: Sequence[MatrixColumn],
+    encoded: Container[str],
 ) -> Iterator[str]:
     """Yields warnings about inputs that have no effect on the estimator's predictions.
 
@@ -89,7 +92,7 @@ def spelling_remarks(
     """
     family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
     sample = table.take(np.arange(0, len(table), 1 + len(table) // _ROWS))
-    rows, deadline = frame_of_values(dataset.plan, served, sample), time.monotonic() + _SECONDS
+    rows, deadline = frame_of_values(dataset.plan, served, sample), time.monotonic() + _TIMEOUT_S
     ignored, untried, fixes = [], [], {}
     for column in dataset.inputs:
         name, dtype = column.name, family.dtype(column)
@@ -102,24 +105,26 @@ def spelling_remarks(
             continue
         probe = _Probe(reference, rows, name)
         with suppress(NoAnswer):
-            recognized = probe.known(values, _made_up(dtype))
+            recognized = probe.known(values, _dummy_values(dtype))
             if spelling := _better_spelling(probe, dtype, values, recognized):
                 fixes[name] = spelling
             elif not recognized:
                 ignored.append(name)
     if fixes:
         raise BadInput(
-            f"the model ignores values of {listed(fixes)} in the family's format, but responds to "
+            f"the model ignores values of {join_names(fixes)} in the family's format, but "
+            "responds to "
             "another spelling",
             _hint(dataset.inputs, fixes),
         )
     if ignored:
         yield (
-            f"the model reads {listed(ignored)}, but no tested value changed its predictions, so "
+            f"the model reads {join_names(ignored)}, but no tested value changed its "
+            "predictions, so "
             "check that they are spelled as in its training data"
         )
     if untried:
-        yield f"the model is too slow to check whether it responds to {listed(untried)}"
+        yield f"the model is too slow to check whether it responds to {join_names(untried)}"
 
 
 def _sample_values(values: pa.Array) -> list[Any]:
@@ -129,21 +134,23 @@ def _sample_values(values: pa.Array) -> list[Any]:
     return sorted({*frequent, *ordered[:: 1 + len(ordered) // _VALUES], *ordered[-1:]})
 
 
-def _made_up(dtype: DType) -> list[Any]:
+def _dummy_values(dtype: DType) -> list[Any]:
     if dtype == TEXT:
-        return [str(number) for number in _MADE_UP]
-    return [*_MADE_UP] if dtype == "int" else []
+        return [str(number) for number in _DUMMY_VALUES]
+    return [*_DUMMY_VALUES] if dtype == "int" else []
 
 
 def _better_spelling(
     probe: _Probe, dtype: DType, values: Sequence[Any], known: set[int]
 ) -> _Spelling | None:
     """Returns the spelling that the estimator recognizes best, or None if none is better."""
-    best, count, table = None, len(values), pa.table({"value": [*values, *_made_up(dtype)]})
+    best, count, table = None, len(values), pa.table({"value": [*values, *_dummy_values(dtype)]})
     for spelling in _spellings(dtype):
         if len(known) == count:
             break
-        spelled = computed(spelling.convert(Col("value")), {"value": dtype}, table).to_pylist()
+        spelled = compute_column(
+            spelling.convert(Col("value")), {"value": dtype}, table
+        ).to_pylist()
         if None in spelled[:count] or (dtype != TEXT and len(set(spelled[:count])) < count):
             continue
         dummies = [] if None in spelled or isinstance(spelled[0], bool) else spelled[count:]
@@ -176,7 +183,7 @@ def _spellings(dtype: DType) -> Iterator[_Spelling]:
             f"when(({integer} >= 0) & ({integer} < {10**width}))"
             f".then(({integer} + {10**width}).cast(str).substring(1, {width}))"
             ".otherwise({0}.cast(str))",
-            partial(_padded, width),
+            partial(_zero_pad, width),
         )
     for other in ("int", "float", "bool"):
         if other != dtype:
@@ -188,7 +195,7 @@ def _as_words(yes: str, no: str, column: Expr) -> Expr:
     return when(flag).then(yes).when(~flag).then(no).otherwise(None)
 
 
-def _padded(width: int, column: Expr) -> Expr:
+def _zero_pad(width: int, column: Expr) -> Expr:
     number, limit = column.cast(int), 10**width
     padded = (number + limit).cast(str).substring(1, width)
     return when((number >= 0) & (number < limit)).then(padded).otherwise(column.cast(str))

@@ -14,16 +14,16 @@ from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, TrialSch
 
 from tondo.features.system.clock import Clock
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import Report
 from tondo.training.trainers.port import Trainer, TrainingJob
-from tondo.training.tuning.fitting import Task, run_trial
+from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.on_ray.population import evolve
 from tondo.training.tuning.on_ray.trials import MEASURED, JournaledSearch
-from tondo.training.tuning.on_ray.workers import Workers, result_of, spread
-from tondo.training.tuning.search import Plan
-from tondo.training.tuning.trial import FAILED, Trial, Trials, ranked
+from tondo.training.tuning.on_ray.workers import Workers, result_of, run_on_cluster
+from tondo.training.tuning.search import SearchPlan
+from tondo.training.tuning.trial import FAILED, Trial, Trials, rank_trials
 
 __all__ = ["MEASURED", "Ports", "Workers", "search"]
 
@@ -43,7 +43,7 @@ class Ports:
 
 
 def search(
-    plan: Plan,
+    plan: SearchPlan,
     job: TrainingJob,
     folder: Path,
     ports: Ports,
@@ -66,26 +66,26 @@ def search(
         depends_on["population based training"] = "by Ray Tune"
     journal = Journal(folder / "trials.jsonl", ports.clock, depends_on)
     searcher = JournaledSearch(plan, job, journal, ports.report)
-    scheduler = _halving(job, journal.trials) if plan.halving else FIFOScheduler()
-    task = Task(job, ports.trainer, plan.metric, folder / "folds")
+    scheduler = _asha_scheduler(job, journal.trials) if plan.halving else FIFOScheduler()
+    task = SearchTask(job, ports.trainer, plan.metric, folder / "folds")
     if plan.method == "pbt":
         evolve(searcher, task, folder, ports.workers(math.inf))
     while not searcher.is_over():
         if workers := ports.workers(searcher.expected_seconds()):
-            spread(searcher, scheduler, task, folder, workers)
+            run_on_cluster(searcher, scheduler, task, folder, workers)
         else:
             _run_next(searcher, scheduler, task)
-    if not ranked(journal.trials, plan.metric):
-        raise _none_ended(journal.trials)
+    if not rank_trials(journal.trials, plan.metric):
+        raise _no_results_error(journal.trials)
     return journal.trials
 
 
-def _halving(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler:
+def _asha_scheduler(job: TrainingJob, trials: Trials) -> AsyncHyperBandScheduler:
     """Returns an ASHA scheduler that keeps the top third after 1/9 and 1/3 of the rounds."""
     scheduler = AsyncHyperBandScheduler(
         "rounds",
         "watched",
-        "max" if job.metric in RISING else "min",
+        "max" if job.metric in HIGHER_IS_BETTER else "min",
         max_t=job.rounds - 1,
         grace_period=max(1, job.rounds // 9 // job.report_every) * job.report_every,
         reduction_factor=3,
@@ -105,11 +105,11 @@ def _decision(scheduler: TrialScheduler, trial: Trial) -> str:
     return decision
 
 
-class _Ended(BaseException):
+class _TrialStopped(BaseException):
     """Raised from a progress callback to stop a trial, like Ray Tune's SystemExit."""
 
 
-def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: Task) -> None:
+def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: SearchTask) -> None:
     """Runs one trial in this process, with the searcher and the scheduler that Ray Tune would use.
 
     Ray Tune adds more than half a second of overhead per trial.
@@ -121,18 +121,18 @@ def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: Task) 
     def report(trial: Trial) -> None:
         searcher.on_trial_result("here", result_of(trial))
         if searcher.stop_all() or _decision(scheduler, trial) == TrialScheduler.STOP:
-            raise _Ended(trial)
+            raise _TrialStopped(trial)
 
     try:
         trial = run_trial(task, Trial(**config), report)
-    except _Ended as ended:
+    except _TrialStopped as ended:
         if searcher.stop_all():
             return
         trial = ended.args[0]
     searcher.on_trial_complete("here", result_of(trial))
 
 
-def _none_ended(trials: Trials) -> TrainingError:
+def _no_results_error(trials: Trials) -> TrainingError:
     reasons = Counter(trial.reason for trial in trials.values() if trial.state == FAILED)
     if not reasons:
         return TrainingError(

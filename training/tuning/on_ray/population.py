@@ -20,10 +20,10 @@ import orjson
 from ray import tune
 from ray.tune.schedulers import PopulationBasedTraining
 
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.trainers.settings import parameters_at
 from tondo.training.trainers.xgboost import LocalTrainer
-from tondo.training.tuning.fitting import Task, run_trial
+from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
 from tondo.training.tuning.on_ray.workers import Workers, new_meter, run
 from tondo.training.tuning.search import generation_ends
@@ -32,7 +32,9 @@ from tondo.training.tuning.trial import DONE, Trial
 _TRIAL = "trial.json"
 
 
-def evolve(searcher: JournaledSearch, task: Task, folder: Path, workers: Workers | None) -> None:
+def evolve(
+    searcher: JournaledSearch, task: SearchTask, folder: Path, workers: Workers | None
+) -> None:
     """Trains all remaining generations, storing the models in ``folder``."""
     ends = generation_ends(task.job)
     random.seed(task.job.seed)  # Ray's scheduler draws the first generation from it
@@ -50,12 +52,14 @@ def evolve(searcher: JournaledSearch, task: Task, folder: Path, workers: Workers
     run(searcher, member, folder, workers, scheduler=scheduler, num_samples=members)
 
 
-def search_member(config: Mapping[str, Any], task: Task, ends: Sequence[int], models: Path) -> None:
+def search_member(
+    config: Mapping[str, Any], task: SearchTask, ends: Sequence[int], models: Path
+) -> None:
     """Trains one generation of a member on a worker, reusing a saved result if there is one."""
     meter, parent = new_meter(), tune.get_checkpoint()
-    previous = _read(Path(parent.path)) if parent else None
+    previous = _read_trial(Path(parent.path)) if parent else None
     generation = ends.index(previous.parameters["rounds"]) + 1 if previous else 0
-    parameters = {**_continued(previous, config), "rounds": ends[generation]}
+    parameters = {**_extend_schedule(previous, config), "rounds": ends[generation]}
     digest = sha256(orjson.dumps(parameters, option=orjson.OPT_SORT_KEYS)).hexdigest()
     model = models / digest[:20]
     if not model.exists():
@@ -67,23 +71,23 @@ def search_member(config: Mapping[str, Any], task: Task, ends: Sequence[int], mo
         (staging / _TRIAL).write_bytes(orjson.dumps(asdict(trial)))
         with suppress(OSError):  # another member with the same parameters was first
             staging.rename(model)
-    trial = _read(model)
-    worst = -np.inf if task.metric in RISING else np.inf
+    trial = _read_trial(model)
+    worst = -np.inf if task.metric in HIGHER_IS_BETTER else np.inf
     result = {
         "trial": trial,
         "value": worst if trial.value is None else trial.value,
         "generation": generation + 1,
         "done": generation + 1 == len(ends),
-        "compute_time": meter.taken(),
+        "compute_time": meter.elapsed(),
     }
     tune.report(result, checkpoint=tune.Checkpoint.from_directory(model))
 
 
-def _read(model: Path) -> Trial:
+def _read_trial(model: Path) -> Trial:
     return Trial(**orjson.loads((model / _TRIAL).read_bytes()))
 
 
-def _continued(previous: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
+def _extend_schedule(previous: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
     """Returns the parent trial's parameters with ``config`` appended to their schedule."""
     if previous is None:
         return config

@@ -12,16 +12,16 @@ from ray.tune import Stopper
 from ray.tune.search import Searcher
 
 from tondo.features.system.compute_time import ComputeTime, count
-from tondo.training.metrics import RISING
+from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.progress import Progress, Report
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.tuning.journal import Journal
-from tondo.training.tuning.search import Plan
-from tondo.training.tuning.trial import FAILED, FOLDS, Trial, ranked
+from tondo.training.tuning.search import SearchPlan
+from tondo.training.tuning.trial import FAILED, FOLDS, Trial, rank_trials
 
 MEASURED = 3
 """The number of top trials that are rerun on folds to estimate their noise."""
-_BYTES_A_SECOND = 1_000_000
+_BYTES_PER_SECOND = 1_000_000
 """The assumed throughput of a trial, used until the first trial finishes."""
 
 
@@ -31,12 +31,14 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     Also acts as the stopper that stops all trials when the budget is spent.
     """
 
-    def __init__(self, plan: Plan, job: TrainingJob, journal: Journal, report: Report) -> None:
-        super().__init__(metric="value", mode="max" if plan.metric in RISING else "min")
+    def __init__(
+        self, plan: SearchPlan, job: TrainingJob, journal: Journal, report: Report
+    ) -> None:
+        super().__init__(metric="value", mode="max" if plan.metric in HIGHER_IS_BETTER else "min")
         self.plan, self.job, self.journal, self._report = plan, job, journal, report
         self._is_finished = self.is_cancelled = False
         self._running: dict[str, Trial] = {}
-        self._queue = self._missing()
+        self._queue = self._pending_trials()
         if plan.method == "tpe":
             from tondo.training.tuning.on_ray.tpe import TpeSearch
 
@@ -80,7 +82,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     def keep(self, trial: Trial) -> None:
         """Writes a finished trial to the journal and reports progress."""
         self.journal.write(trial)
-        best = ranked(self.journal.trials, self.plan.metric)[:1]
+        best = rank_trials(self.journal.trials, self.plan.metric)[:1]
         numbers = {f"best {self.plan.metric}": trial.value or 0.0 for trial in best}
         self._report(Progress("trials", len(self.journal.whole()), self.plan.trials, numbers))
 
@@ -106,16 +108,16 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     def expected_seconds(self) -> float:
         """Estimates how long the remaining trials would take if run sequentially."""
         seconds = [trial.seconds for trial in self.journal.trials.values()]
-        per_trial = np.mean(seconds or [self.job.train.stat().st_size / _BYTES_A_SECOND])
+        per_trial = np.mean(seconds or [self.job.train.stat().st_size / _BYTES_PER_SECOND])
         return float(per_trial) * (self.plan.trials + FOLDS * MEASURED - len(seconds))
 
-    def _missing(self) -> Iterator[Trial | None]:
+    def _pending_trials(self) -> Iterator[Trial | None]:
         for number in range(self.plan.trials if self.plan.method != "pbt" else 0):
             if (number, 0) not in self.journal.trials:
                 yield Trial(number, self._parameters(number))
         while self._running:
             yield None
-        best = ranked(self.journal.trials, self.plan.metric)[:MEASURED]
+        best = rank_trials(self.journal.trials, self.plan.metric)[:MEASURED]
         for fold in range(1, FOLDS + 1):
             for trial in best:
                 if (trial.number, fold) not in self.journal.trials:

@@ -14,9 +14,9 @@ from typing import Any
 from ray import tune
 from ray.tune.schedulers import TrialScheduler
 
-from tondo.features.system.compute_time import Meter
-from tondo.training.on_ray.carried import Carried, carried, with_files
-from tondo.training.tuning.fitting import Task, run_trial
+from tondo.features.system.compute_time import ComputeMeter
+from tondo.training.on_ray.carried import SharedFile, share_file, with_files
+from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
 from tondo.training.tuning.trial import STOPPED, Trial
 
@@ -46,12 +46,18 @@ def result_of(trial: Trial) -> dict[str, Any]:
     }
 
 
-def spread(
-    searcher: JournaledSearch, scheduler: TrialScheduler, task: Task, folder: Path, workers: Workers
+def run_on_cluster(
+    searcher: JournaledSearch,
+    scheduler: TrialScheduler,
+    task: SearchTask,
+    folder: Path,
+    workers: Workers,
 ) -> None:
     """Runs the remaining trials in parallel, up to the cluster's capacity."""
     paths = (task.job.train, task.job.validate) if workers.own_disks else ()
-    trial = tune.with_parameters(search_trial, task=task, files=[carried(path) for path in paths])
+    trial = tune.with_parameters(
+        search_trial, task=task, files=[share_file(path) for path in paths]
+    )
     run(searcher, trial, folder, workers, search_alg=searcher, scheduler=scheduler, num_samples=-1)
 
 
@@ -81,7 +87,7 @@ def run(
             raise
 
 
-def search_trial(config: Mapping[str, Any], task: Task, files: Sequence[Carried]) -> None:
+def search_trial(config: Mapping[str, Any], task: SearchTask, files: Sequence[SharedFile]) -> None:
     """Runs one trial on a worker."""
     if files:
         job = with_files(task.job, files)
@@ -90,12 +96,12 @@ def search_trial(config: Mapping[str, Any], task: Task, files: Sequence[Carried]
 
     def report(trial: Trial) -> None:
         nonlocal meter
-        usage, meter = meter.taken(), new_meter()
+        usage, meter = meter.elapsed(), new_meter()
         tune.report({**result_of(trial), "compute_time": usage})
 
     report(run_trial(task, Trial(**config), report))
 
 
-def new_meter() -> Meter:
+def new_meter() -> ComputeMeter:
     """Starts measuring the current trial's compute time."""
-    return Meter(tune.get_context().get_trial_resources().required_resources.get("GPU", 0))
+    return ComputeMeter(tune.get_context().get_trial_resources().required_resources.get("GPU", 0))

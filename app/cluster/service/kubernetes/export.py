@@ -13,27 +13,32 @@ from urllib.parse import urlsplit
 import yaml
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from tondo.app.cluster.service.kubernetes.pod_settings import HOME, SECRETS, WEBHOOK, for_pods
+from tondo.app.cluster.service.kubernetes.pod_settings import (
+    HOME,
+    SECRETS,
+    WEBHOOK,
+    build_pod_settings,
+)
 from tondo.app.installation.libraries import required_extras
 from tondo.app.installation.node_environment import LOCAL, node_environment
 from tondo.app.installation.settings import CONFIG_VARIABLE, CONFIGS, Settings
 from tondo.features.system.extras import EXTRAS, is_missing
 
 _TEMPLATES = CONFIGS / "kubernetes"
-_MANIFESTS, _RECIPE, _VERSIONS = "tondo.yaml", "Dockerfile", "constraints.txt"
+_MANIFESTS, _DOCKERFILE, _VERSIONS = "tondo.yaml", "Dockerfile", "constraints.txt"
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class KubernetesExport:
     """The exported files, and the local file that holds each required secret."""
 
     files: tuple[Path, ...]
     secrets: Mapping[str, str]
 
 
-def export(settings: Settings, folder: Path, image: str = "tondo") -> Written:
+def export(settings: Settings, folder: Path, image: str = "tondo") -> KubernetesExport:
     """Writes all files to a folder. Raises SettingsError if the settings are for one node only."""
-    pods = for_pods(settings)
+    pods = build_pod_settings(settings)
     templates = Environment(
         loader=FileSystemLoader(_TEMPLATES), undefined=StrictUndefined, keep_trailing_newline=True
     )
@@ -49,16 +54,16 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Written:
     )  # fmt: skip
     # Models of this installation may use any package that is installed here.
     extras = {extra for module, extra in EXTRAS.items() if not is_missing(module)}
-    dockerfile = templates.get_template(f"{_RECIPE}.j2").render(
+    dockerfile = templates.get_template(f"{_DOCKERFILE}.j2").render(
         python=".".join(map(str, sys.version_info[:2])),
         extras=",".join(sorted(required_extras(pods.settings) | extras)),
         home=HOME, local=LOCAL,
     )  # fmt: skip
-    contents = {_MANIFESTS: manifests, _RECIPE: dockerfile, _VERSIONS: "".join(_installed())}
+    contents = {_MANIFESTS: manifests, _DOCKERFILE: dockerfile, _VERSIONS: "".join(_version_pins())}
     folder.mkdir(parents=True, exist_ok=True)
     for name, text in contents.items():
         (folder / name).write_text(text)
-    return Written(tuple(folder / name for name in contents), pods.secrets)
+    return KubernetesExport(tuple(folder / name for name in contents), pods.secrets)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +106,7 @@ def _pod_environment(settings: Settings) -> dict[str, str]:
     return files | node_environment(settings)
 
 
-def _installed() -> Iterator[str]:
+def _version_pins() -> Iterator[str]:
     """Yields a version pin for each installed package, so the image matches this environment."""
     packages = {each.name.lower(): each.version for each in importlib.metadata.distributions()}
     for name, version in sorted(packages.items()):

@@ -12,17 +12,17 @@ from tondo.app.errors import SettingsError
 from tondo.app.installation.node_environment import LOCAL
 from tondo.app.installation.settings import (
     Settings,
-    checked_settings,
     deprecations,
-    lacking_for_nodes,
     load_settings,
+    single_node_settings,
+    validate_settings,
 )
 
 HOME, SECRETS = "/var/lib/tondo", "/etc/tondo/secrets"
 """Mount paths for the shared home and the secret files."""
 WEBHOOK = "TONDO_ALERTS_WEBHOOK_URL"
 """This address comes from the Kubernetes secret: anyone who knows it can send alerts."""
-_NOT_FOR_PODS = ("home", "bench")
+_EXCLUDED_GROUPS = ("home", "bench")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class PodSettings:
     secrets: Mapping[str, str]
 
 
-def for_pods(settings: Settings) -> PodSettings:
+def build_pod_settings(settings: Settings) -> PodSettings:
     """Returns the settings with machine-specific values replaced for use in pods.
 
     Raises SettingsError if they use local-disk state, a loopback server or an inline password.
@@ -51,9 +51,9 @@ def for_pods(settings: Settings) -> PodSettings:
     for name in secrets:
         group, leaf = name.split(".")
         data[group][leaf] = f"{SECRETS}/{name}"
-    checked = checked_settings(data)
+    checked = validate_settings(data)
     _check(checked)
-    return PodSettings(checked, _changed(data), secrets)
+    return PodSettings(checked, _non_default_settings(data), secrets)
 
 
 def _secrets(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -64,7 +64,7 @@ def _secrets(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _check(settings: Settings) -> None:
-    if local_settings := lacking_for_nodes(settings):
+    if local_settings := single_node_settings(settings):
         raise SettingsError(
             f"{' and '.join(local_settings)} would store state on a single pod's disk",
             "Set online.store and stream.log to a server backend, such as redis.",
@@ -96,13 +96,13 @@ def _host(address: str) -> str:
     return urlsplit(address if "://" in address else f"//{address}").hostname or ""
 
 
-def _changed(data: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+def _non_default_settings(data: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """The settings that differ from the defaults, by group."""
     defaults = load_settings(environ={}).model_dump(mode="json")
     changed = {
         group: {leaf: value for leaf, value in values.items() if value != defaults[group][leaf]}
         for group, values in data.items()
-        if group not in _NOT_FOR_PODS
+        if group not in _EXCLUDED_GROUPS
     }
     changed["alerts"].pop("webhook_url", None)
     return {group: values for group, values in changed.items() if values}

@@ -5,49 +5,55 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from tondo.app.catalog.deployment_status import Candidate, Progress, Replica, Verdict, progress_of
+from tondo.app.catalog.deployment_status import (
+    Candidate,
+    Replica,
+    RolloutProgress,
+    ValidationVerdict,
+    progress_of,
+)
 from tondo.app.catalog.experiment_status import (
     REFUSED,
     RUNNING,
     STOPPED,
     WAITING,
-    Course,
-    course_in,
-    course_of,
-    status_of_course,
-    stopped,
+    ExperimentState,
+    current_experiment_state,
+    mark_stopped,
+    stored_experiment_state,
+    to_experiment_status,
 )
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
 from tondo.app.catalog.store import Catalog
-from tondo.app.cluster.service.loop.world import World
+from tondo.app.cluster.service.loop.world import ClusterRuntime
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.experiments.policy.arms import (
     ServedArms,
-    free_place,
-    harmful,
+    find_free_offset,
+    guardrail_violation,
     run_of,
     served_arms,
     share_of,
 )
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 from tondo.features.system.clock import Clock
-from tondo.serving.arms.evidence import Tally, merged
+from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.training.gallery import Gallery
 
-Judge = Callable[[Stored, Candidate], Verdict]
+Judge = Callable[[StoredResource, Candidate], ValidationVerdict]
 """Decides whether a deployment may serve a version."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
+class _StoredExperiment:
     """A stored experiment with its parsed spec and progress."""
 
-    stored: Stored
+    stored: StoredResource
     spec: ExperimentSpec
-    course: Course
+    course: ExperimentState
 
     @property
     def name(self) -> str:
@@ -59,12 +65,12 @@ class _Known:
 
 
 @dataclass(frozen=True, slots=True)
-class _Deployed:
+class _ActiveDeployment:
     """The deployment for an experiment's model, and the version it is serving."""
 
-    stored: Stored
+    stored: StoredResource
     spec: DeploymentSpec
-    progress: Progress
+    progress: RolloutProgress
     serving: Candidate
 
 
@@ -74,13 +80,15 @@ class Experiments:
 
     catalog: Catalog
     gallery: Gallery
-    world: World
+    world: ClusterRuntime
     judge: Judge
     clock: Clock
 
     def running(self) -> Mapping[str, ServedArms]:
         """Returns the arms of running experiments, keyed by model."""
-        running = [_known(stored) for stored in self.catalog.in_phase("Experiment", RUNNING)]
+        running = [
+            _parse_experiment(stored) for stored in self.catalog.in_phase("Experiment", RUNNING)
+        ]
         return {
             experiment.spec.model: served_arms(experiment.name, experiment.spec, experiment.course)
             for experiment in running
@@ -92,51 +100,59 @@ class Experiments:
 
         Running experiments take precedence over waiting ones.
         """
-        now, changed, running = self.clock.now(), False, list[_Known]()
-        experiments = [_known(stored) for stored in self.catalog.list("Experiment")]
+        now, changed, running = self.clock.now(), False, list[_StoredExperiment]()
+        experiments = [_parse_experiment(stored) for stored in self.catalog.list("Experiment")]
         experiments.sort(key=lambda experiment: experiment.course.phase != RUNNING)
         any_running = experiments and experiments[0].course.phase == RUNNING
         replicas = (self.world.replicas() if any_running else None) or ()
         for experiment in experiments:
             before, course = (
                 experiment.stored.status,
-                self._next(experiment, running, replicas, now),
+                self._advance(experiment, running, replicas, now),
             )
-            if course != course_of(before):
-                status = status_of_course(course, before, now)
+            if course != stored_experiment_state(before):
+                status = to_experiment_status(course, before, now)
                 self.catalog.set_status("Experiment", experiment.name, status, expect=before)
                 changed = True
             if course.phase == RUNNING:
                 running.append(replace(experiment, course=course))
         return changed
 
-    def _next(
-        self, experiment: _Known, running: list[_Known], replicas: Sequence[Replica], now: int
-    ) -> Course:
+    def _advance(
+        self,
+        experiment: _StoredExperiment,
+        running: list[_StoredExperiment],
+        replicas: Sequence[Replica],
+        now: int,
+    ) -> ExperimentState:
         spec, course = experiment.spec, experiment.course
         if course.phase == STOPPED:
             return course
         if spec.stop is not None and now >= spec.stop:
-            return stopped(course, "its end time has passed", now)
+            return mark_stopped(course, "its end time has passed", now)
         try:
-            deployed = self._deployed(spec.model)
+            deployed = self._find_deployment(spec.model)
             if course.phase == RUNNING:
                 evidence = _evidence(experiment, replicas)
-                reason = _overtaken(spec, course, deployed) or harmful(
+                reason = _superseded_reason(spec, course, deployed) or guardrail_violation(
                     experiment.name, spec, evidence
                 )
                 if reason:
-                    return stopped(course, reason, now)
+                    return mark_stopped(course, reason, now)
                 return replace(course, message=_message(spec, course, deployed))
-            offset = _place(experiment, running, now)
+            offset = _allocate_offset(experiment, running, now)
             versions = tuple(self._version(arm, deployed) for arm in spec.arms)
         except TondoError as error:
             return replace(course, phase=WAITING, message=error.what, hint=error.hint)
         if versions == course.versions and (course.phase == REFUSED or now - course.ended < MINUTE):
             return course
-        return self._begun(replace(course, versions=versions, place=offset), spec, deployed, now)
+        return self._try_start(
+            replace(course, versions=versions, place=offset), spec, deployed, now
+        )
 
-    def _begun(self, course: Course, spec: ExperimentSpec, deployed: _Deployed, now: int) -> Course:
+    def _try_start(
+        self, course: ExperimentState, spec: ExperimentSpec, deployed: _ActiveDeployment, now: int
+    ) -> ExperimentState:
         """Marks the experiment as running unless one of its versions fails validation."""
         for arm, version in zip(spec.arms, course.versions, strict=True):
             if version == deployed.serving:
@@ -149,16 +165,16 @@ class Experiments:
         running = replace(course, phase=RUNNING, began=now, ended=0, hint="", adapted=())
         return replace(running, message=_message(spec, running, deployed))
 
-    def _deployed(self, model: str) -> _Deployed:
+    def _find_deployment(self, model: str) -> _ActiveDeployment:
         """The deployment of a model. Raises Conflict if it serves nothing yet."""
         stored, spec = deployment_of(model, self.catalog.list("Deployment"))
         progress = progress_of(stored.status)
         if progress.serving is None:
             what = f"{stored.resource.address} does not serve a version yet"
             raise Conflict(what, f"See why: tondo why {stored.resource.address}")
-        return _Deployed(stored, spec, progress, progress.serving)
+        return _ActiveDeployment(stored, spec, progress, progress.serving)
 
-    def _version(self, arm: ArmSpec, deployed: _Deployed) -> Candidate:
+    def _version(self, arm: ArmSpec, deployed: _ActiveDeployment) -> Candidate:
         """Resolves an arm's model version.
 
         Raises NotFound if it does not exist, and Conflict if the deployment is switching versions.
@@ -175,12 +191,14 @@ class Experiments:
         return Candidate(version.version, version.package(deployed.spec.part))
 
 
-def _known(stored: Stored) -> _Known:
+def _parse_experiment(stored: StoredResource) -> _StoredExperiment:
     spec = ExperimentSpec.model_validate(stored.resource.spec)
-    return _Known(stored, spec, course_in(stored))
+    return _StoredExperiment(stored, spec, current_experiment_state(stored))
 
 
-def _overtaken(spec: ExperimentSpec, course: Course, deployed: _Deployed) -> str:
+def _superseded_reason(
+    spec: ExperimentSpec, course: ExperimentState, deployed: _ActiveDeployment
+) -> str:
     """Returns a reason to stop if the deployment has moved to another version, else ""."""
     for arm, version in zip(spec.arms, course.versions, strict=True):
         if arm.version is None and version != deployed.serving and not spec.shadow:
@@ -189,27 +207,29 @@ def _overtaken(spec: ExperimentSpec, course: Course, deployed: _Deployed) -> str
     return ""
 
 
-def _evidence(experiment: _Known, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
+def _evidence(experiment: _StoredExperiment, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
     """Returns an experiment's per-arm tallies, merged across replicas."""
     run = run_of(experiment.name, experiment.course)
     reports = [
         slot.evidence for replica in replicas if (slot := replica.get(experiment.spec.model))
     ]
-    return merged(report["arms"] for report in reports if report.get("stage") == run)
+    return merge_tallies(report["arms"] for report in reports if report.get("stage") == run)
 
 
-def _place(experiment: _Known, running: list[_Known], now: int) -> float:
+def _allocate_offset(
+    experiment: _StoredExperiment, running: list[_StoredExperiment], now: int
+) -> float:
     """Returns the experiment's offset in its layer. Raises Conflict if it cannot start yet."""
     spec = experiment.spec
     if spec.start is not None and now < spec.start:
-        raise Conflict(f"it starts at {written(spec.start)}")
+        raise Conflict(f"it starts at {format_time(spec.start)}")
     for other in running:
         if other.spec.model == spec.model:
             hint = "Wait for the running experiment to stop, or add these arms to it."
             raise Conflict(f"Experiment/{other.name} is running on {spec.model}", hint)
     others = [other for other in running if other.layer == experiment.layer]
     ranges = [(o.course.place, o.course.place + share_of(o.spec)) for o in others]
-    offset = free_place(share_of(spec), ranges)
+    offset = find_free_offset(share_of(spec), ranges)
     if offset is None:
         names = ", ".join(other.name for other in others)
         hint = "Wait for one of those experiments to stop, or reduce the arms' shares."
@@ -217,7 +237,7 @@ def _place(experiment: _Known, running: list[_Known], now: int) -> float:
     return offset
 
 
-def _message(spec: ExperimentSpec, course: Course, deployed: _Deployed) -> str:
+def _message(spec: ExperimentSpec, course: ExperimentState, deployed: _ActiveDeployment) -> str:
     """Returns the status message for a running experiment."""
     if deployed.progress.stage >= 0:
         return f"paused while {deployed.stored.resource.address} rolls out another version"

@@ -34,8 +34,8 @@ from tondo.app.automation.service.rules import make_rules
 from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
-from tondo.app.backup.service.standby import Standby, at_home, is_kept
-from tondo.app.catalog.deployment_status import Replica, Slot
+from tondo.app.backup.service.standby import Standby, is_kept, open_primary_platform
+from tondo.app.catalog.deployment_status import Replica, ReplicaModelReport
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
@@ -43,7 +43,7 @@ from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_due
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.published_tables import PublishedTables
-from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
+from tondo.app.deployments.policy.dedicated_replicas import LoadSample, Stage
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
@@ -53,17 +53,23 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.entry_point import BACKGROUND
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import Outcome, outcome
-from tondo.app.installation.jobs.ray_jobs import CHORES, forget, open_jobs, submit
-from tondo.app.installation.jobs.work import Desk
-from tondo.app.installation.other_nodes import Follower, Publisher, disown, keep, without_home
+from tondo.app.installation.jobs.ray_jobs import CHORES, delete_job, open_jobs, submit
+from tondo.app.installation.jobs.work import OperationStore
+from tondo.app.installation.other_nodes import (
+    HomeFollower,
+    HomePublisher,
+    nodes_without_home,
+    run_periodically,
+    withdraw_cluster,
+)
 from tondo.app.installation.settings import Settings
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs
-from tondo.app.runs.service.training import begin_once, start
+from tondo.app.runs.service.training import start, start_once
 from tondo.app.slo.policy.service_levels import WINDOW, is_spent
-from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.front_doors import ProxySync, counts_at_proxy, publish_saved_state
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.workers import StreamWorkers, hand_over, working_nodes
 from tondo.features.definitions.sources import Source
@@ -73,9 +79,9 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
 from tondo.serving import on_ray as predictors
-from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own, Whose
+from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own, Whose
 from tondo.serving.front_door.on_ray import publish_deployed
-from tondo.serving.front_door.request_counts import deployed_in
+from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.logs import log_as_json
 from tondo.serving.models.desired import DesiredState, load_state
 
@@ -83,31 +89,31 @@ _log = logging.getLogger("tondo.control")
 _STATUS_SECONDS = 5.0
 _FLUSH_SECONDS = 15.0
 _STANDBY_S = _PUBLISH_S = 60.0
-_FRONT_DOORS_S = 3.0
-_OFTEN = 20 * SECOND
+_PROXY_POLL_S = 3.0
+_CHORE_INTERVAL = 20 * SECOND
 T = TypeVar("T")
 
 
 def build_plane(home: str) -> ControlPlane:
     """The control plane of the installation at ``home``; called in the control actor's process."""
-    platform = at_home(home)
+    platform = open_primary_platform(home)
     settings = platform.settings.control
     catalog = platform.catalog_writer("the control actor")
     gallery = platform.gallery_writer("the control actor")
     if is_kept(platform.settings):  # and no other machine can have the home now
-        keep(Standby(platform).update, _STANDBY_S)
+        run_periodically(Standby(platform).update, _STANDBY_S)
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
     if tables is not None:
-        keep(tables.update, _PUBLISH_S, "cannot publish tables")
-    levels = LevelLedger(platform.home.levels)
-    if counts_at_front_door():  # in a thread, because the loop is slow while replicas are missing
-        keep(FrontDoors(platform, levels).follow, _FRONT_DOORS_S, "cannot count requests")
+        run_periodically(tables.update, _PUBLISH_S, "cannot publish tables")
+    levels = SloLedger(platform.home.levels)
+    if counts_at_proxy():  # in a thread, because the loop is slow while replicas are missing
+        run_periodically(ProxySync(platform, levels).follow, _PROXY_POLL_S, "cannot count requests")
     chores = _chores(platform, catalog, gallery, Outages(platform, tables), levels)
     return ControlPlane(
         catalog,
         gallery,
         platform.artifacts(),
-        RayWorld(platform),
+        RayClusterRuntime(platform),
         PackageValidator(
             platform.artifacts(),
             platform.library,
@@ -126,12 +132,12 @@ def build_plane(home: str) -> ControlPlane:
         caches=platform.settings.online.cache_actors,
         gate=partial(consistency_gate, platform.home, platform.clock),
         spent=partial(budget_is_spent, platform.home, platform.clock),
-        own=RayOwnReplicas(platform),
+        own=RayDedicatedReplicas(platform),
     )
 
 
 def _chores(
-    platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, levels: LevelLedger
+    platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, levels: SloLedger
 ) -> Chores:
     clock = platform.clock
     maintenance_interval, alerting = (
@@ -143,35 +149,41 @@ def _chores(
     monitors = Monitors(catalog, clock, partial(check_monitors, platform))
     adaptations = Adaptations(catalog, clock, partial(jobs.start, "experiment"))
     schedules = Schedules(platform, catalog, partial(start, platform))
-    rules = make_rules(platform, catalog, gallery, partial(begin_once, platform))
+    rules = make_rules(platform, catalog, gallery, partial(start_once, platform))
     return Chores(
         clock,
         {
             "MaintainLake": (maintenance_interval, partial(jobs.start, "maintain")),
             "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
-            "EndLostRun": (_OFTEN, partial(end_lost_runs, platform, catalog)),
-            "CheckMonitor": (_OFTEN, monitors),
+            "EndLostRun": (_CHORE_INTERVAL, partial(end_lost_runs, platform, catalog)),
+            "CheckMonitor": (_CHORE_INTERVAL, monitors),
             "CheckServed": (
                 MINUTE,
                 RegularChecks(platform, catalog, partial(check_served, platform)),
             ),
-            "AdaptExperiment": (_OFTEN, adaptations),
+            "AdaptExperiment": (_CHORE_INTERVAL, adaptations),
             "CheckRollout": (MINUTE, Rollouts(catalog, clock, partial(jobs.start, "rollout"))),
-            "RetryJob": (_OFTEN, jobs),
+            "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
-            "BeginRun": (_OFTEN, schedules),
-            "RetryRun": (_OFTEN, TrainingRetries(platform, catalog, partial(begin_once, platform))),
-            "Materialize": (_OFTEN, ViewSchedules(catalog, clock, RayMaterializations(ray_jobs))),
+            "BeginRun": (_CHORE_INTERVAL, schedules),
+            "RetryRun": (
+                _CHORE_INTERVAL,
+                TrainingRetries(platform, catalog, partial(start_once, platform)),
+            ),
+            "Materialize": (
+                _CHORE_INTERVAL,
+                ViewSchedules(catalog, clock, RayMaterializations(ray_jobs)),
+            ),
             "ReadOutcomes": (
-                _OFTEN,
+                _CHORE_INTERVAL,
                 partial(read_outcomes, platform.clock, platform.settings, levels),
             ),
             "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
-            "RemoveOldWork": (HOUR, Desk(platform.home.work).tidy),
-            "NoteOutages": (3 * SECOND, partial(alerting.note_outages, outages)),
-            "NoteAlerts": (_OFTEN, alerting),
-            "ApplyRules": (_OFTEN, rules),
-            "SpreadReplicas": (_OFTEN, partial(spread_replicas, platform)),
+            "RemoveOldWork": (HOUR, OperationStore(platform.home.work).remove_expired),
+            "NoteOutages": (3 * SECOND, partial(alerting.record_outages, outages)),
+            "NoteAlerts": (_CHORE_INTERVAL, alerting),
+            "ApplyRules": (_CHORE_INTERVAL, rules),
+            "SpreadReplicas": (_CHORE_INTERVAL, partial(spread_replicas, platform)),
         },
         alerting.note_chore,
     )
@@ -208,7 +220,7 @@ class RayJobs:
         # A team may give its own job such an id.
         if any(job.startswith(f"{kind}-") and not team for job, team in open_jobs(cluster).items()):
             return False
-        forget(cluster, name)  # Ray keeps the record of each job forever, and reads them all
+        delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
         submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
         return True
 
@@ -233,20 +245,20 @@ class RayMaterializations:
         return self.jobs.outcome("materialize", view)
 
 
-def read_outcomes(clock: Clock, settings: Settings, levels: LevelLedger) -> None:
+def read_outcomes(clock: Clock, settings: Settings, levels: SloLedger) -> None:
     """Records the replicas' request counts. If a poll fails, the next one catches up."""
-    add_replica_counts(clock, settings, levels, counts_at_front_door())
+    add_replica_counts(clock, settings, levels, counts_at_proxy())
 
 
 def add_replica_counts(
-    clock: Clock, settings: Settings, levels: LevelLedger, has_front_door: bool
+    clock: Clock, settings: Settings, levels: SloLedger, has_front_door: bool
 ) -> bool:
     """Adds the replicas' counts to the SLO ledger; returns whether they responded.
 
     When HAProxy counts requests, only the outcomes that it cannot see are added.
     """
     places = settings.serving.places
-    reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, has_front_door)
+    reports = _try_serve_call(predictors.outcomes, places, _STATUS_SECONDS, has_front_door)
     if reports is None:
         return False
     if has_front_door:
@@ -256,7 +268,7 @@ def add_replica_counts(
     return True
 
 
-def _answer(function: Callable[..., T], *arguments: Any) -> T | None:
+def _try_serve_call(function: Callable[..., T], *arguments: Any) -> T | None:
     """Calls a Serve function and returns its result, or None if it fails."""
     try:
         return function(*arguments)
@@ -267,37 +279,39 @@ def _answer(function: Callable[..., T], *arguments: Any) -> T | None:
 
 def budget_is_spent(home: Home, clock: Clock, model: str, availability: float) -> bool:
     """Whether a model has used up its error budget."""
-    month = LevelLedger(home.levels).of(model, clock.now() - WINDOW)
+    month = SloLedger(home.levels).of(model, clock.now() - WINDOW)
     return is_spent(month, availability)
 
 
-class RayWorld:
+class RayClusterRuntime:
     """The cluster runtime for the Ray cluster that this process belongs to."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._workers = StreamWorkers(platform)
         self._places = platform.settings.serving.places
-        self._tell_nodes = Publisher(platform.home).tell
-        keep(self._tell_nodes)
+        self._publish_home = HomePublisher(platform.home).tell
+        run_periodically(self._publish_home)
 
     def replicas(self) -> Sequence[Replica] | None:
         """The models that every replica serves; None if Serve is not responding."""
-        replicas: Any = _answer(predictors.replica_statuses, self._places, _STATUS_SECONDS) or ()
+        replicas: Any = (
+            _try_serve_call(predictors.replica_statuses, self._places, _STATUS_SECONDS) or ()
+        )
         fields = ("serving", "digest", "ready", "reason", "evidence", "generation")
 
-        def slot(model: Mapping[str, Any]) -> Slot:
+        def slot(model: Mapping[str, Any]) -> ReplicaModelReport:
             # During an upgrade, replicas of the previous release do not report the last field.
             values = [*(model[name] for name in fields), model.get("transient", False)]
-            return Slot(*[*values, model.get("loaded", True)])
+            return ReplicaModelReport(*[*values, model.get("loaded", True)])
 
         return [{model["name"]: slot(model) for model in each} for each in replicas] or None
 
     def push(self, state: DesiredState) -> None:
         """Sends the desired models to every replica."""
         try:
-            self._tell_nodes()  # for replicas that start meanwhile
-            publish_deployed(deployed_in(state))
+            self._publish_home()  # for replicas that start meanwhile
+            publish_deployed(latency_slos(state))
             predictors.set_models(self._places, state)
         except Exception as error:
             raise Unavailable(
@@ -306,7 +320,7 @@ class RayWorld:
 
     def actors(self) -> frozenset[str]:
         """The platform's named actors that the loop starts and stops."""
-        return frozenset(name for name in actor_names(ray) if _is_ours(name))
+        return frozenset(name for name in actor_names(ray) if _is_managed_actor(name))
 
     def crowded(self) -> frozenset[str]:
         """Actors that belong on another node."""
@@ -318,7 +332,7 @@ class RayWorld:
 
     def apart(self) -> frozenset[str]:
         """Returns the addresses of nodes that do not share the home."""
-        return frozenset(without_home(self._platform.home))
+        return frozenset(nodes_without_home(self._platform.home))
 
     def start(self, name: str) -> None:
         """Starts a named actor: a prediction writer, event writer, cache or stream worker."""
@@ -326,7 +340,7 @@ class RayWorld:
         if name.startswith(PREDICTIONS):
             open_log = partial(open_predictions, root)
             address = name.removeprefix(PREDICTIONS).removeprefix(":")
-            node = without_home(self._platform.home).get(address, "")
+            node = nodes_without_home(self._platform.home).get(address, "")
             if node or not address:  # otherwise the node has just left
                 start_prediction_writer(self._platform.home.spool, open_log, name=name, node=node)
         elif name.startswith(f"{CACHE}:"):
@@ -341,20 +355,20 @@ class RayWorld:
         if name.startswith(f"{STREAM}:"):
             self._workers.stop(name)
         else:
-            _end_actor(ray, name)
+            _kill_actor(ray, name)
 
 
 @dataclass(frozen=True, slots=True)
-class RayOwnReplicas:
+class RayDedicatedReplicas:
     """Runs one Serve application for each model that has dedicated replicas."""
 
     platform: Platform
 
     def there(self) -> Mapping[str, Own] | None:
         """Returns the dedicated replicas, or None if Serve or HAProxy is unavailable."""
-        return None if haproxy_binary() is None else _answer(predictors.own_replicas)
+        return None if haproxy_binary() is None else _try_serve_call(predictors.own_replicas)
 
-    def move(self, model: str, to: Stage, needs: Needs = NOTHING) -> None:
+    def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
         """Starts or stops a model's dedicated replicas, or routes requests to or past them."""
         if to == Stage.NONE:
             predictors.end_own(model)
@@ -362,16 +376,16 @@ class RayOwnReplicas:
         home = str(self.platform.home.root)
         _deploy(self.platform, home, (model,), receives_traffic=to == Stage.ASKED, needs=needs)
 
-    def work(self) -> Work | None:
+    def work(self) -> LoadSample | None:
         """Returns each model's load across replicas, or None if Serve is not responding."""
         settings = self.platform.settings
-        replicas = _answer(predictors.busy, settings.serving.places, _STATUS_SECONDS)
+        replicas = _try_serve_call(predictors.busy, settings.serving.places, _STATUS_SECONDS)
         if replicas is None:
             return None
         by_model = Counter[str]()
         for replica in replicas:
             by_model.update(replica)
-        return Work(self.platform.clock.now(), settings.fewest_replicas, by_model)
+        return LoadSample(self.platform.clock.now(), settings.min_replicas, by_model)
 
 
 def open_predictions(home: str) -> LakePredictions:
@@ -382,7 +396,7 @@ def open_predictions(home: str) -> LakePredictions:
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
     if platform.home.copied.exists():
-        keep(Follower(platform.home).look)
+        run_periodically(HomeFollower(platform.home).look)
     return LakePredictions(platform.lake())
 
 
@@ -410,7 +424,7 @@ def deploy_serving(platform: Platform, cluster: Cluster) -> None:
 def spread_replicas(platform: Platform) -> bool:
     """Spreads the replicas across nodes once a second node joins; returns whether it did."""
     settings = platform.settings.serving
-    is_fixed = platform.settings.fewest_replicas == settings.most_replicas > 1
+    is_fixed = platform.settings.min_replicas == settings.replica_limit > 1
     if not is_fixed or len(working_nodes()) < 2 or predictors.are_spread(settings.places):
         return False
     _deploy(platform, str(platform.home.root), settings.places, wait=False)
@@ -424,7 +438,7 @@ def _deploy(
     *,
     receives_traffic: bool = True,
     wait: bool = True,
-    needs: Needs = NOTHING,
+    needs: Needs = NO_RESOURCES,
 ) -> None:
     settings = platform.settings.serving
     try:
@@ -432,8 +446,8 @@ def _deploy(
             partial(build_replica, home),
             places,
             are_asked=receives_traffic,
-            replicas=_fewest_replicas(platform.home, platform.settings),
-            max_replicas=settings.most_replicas,
+            replicas=_min_replicas(platform.home, platform.settings),
+            max_replicas=settings.replica_limit,
             redundant_replicas=settings.redundant_replicas,
             num_cpus=settings.replica_cpus,
             max_in_flight=settings.max_in_flight,
@@ -449,29 +463,29 @@ def _deploy(
         raise Unavailable(problem, "Run tondo doctor.") from error
 
 
-def _fewest_replicas(home: Home, settings: Settings) -> int:
+def _min_replicas(home: Home, settings: Settings) -> int:
     """Returns the minimum replica count, raised up front if a high-tier model is deployed."""
     with suppress(DamagedData):  # the replicas report it
         state = load_state(home.serving_state)
         if state is not None and state.has_important_model:
             return settings.serving.redundant_replicas
-    return settings.fewest_replicas
+    return settings.min_replicas
 
 
 def serving_is_up(places: Iterable[int]) -> bool:
     """Returns whether all predictor applications are running."""
-    status, names = _answer(serve.status), [predictors.app_name(place) for place in places]
+    status, names = _try_serve_call(serve.status), [predictors.app_name(place) for place in places]
     applications = {} if status is None else status.applications
     return all(n in applications and applications[n].status == "RUNNING" for n in names)
 
 
-def finish(connected: Any, places: Iterable[int], *, remove: bool) -> bool:
+def flush_and_stop(connected: Any, places: Iterable[int], *, remove: bool) -> bool:
     """Flushes memory to disk; ``remove`` also stops our actors, if the cluster keeps running.
 
     Returns whether the replicas have written their prediction logs. The other steps lose nothing
     if they fail, since their work is picked up from the disk at the next start.
     """
-    is_flushed = _answer(predictors.flush_predictions, places, _FLUSH_SECONDS) is not None
+    is_flushed = _try_serve_call(predictors.flush_predictions, places, _FLUSH_SECONDS) is not None
     for name in prediction_writers(connected):
         with suppress(Exception):
             writer = connected.get_actor(name, namespace=NAMESPACE)
@@ -484,18 +498,18 @@ def finish(connected: Any, places: Iterable[int], *, remove: bool) -> bool:
     if remove:
         _remove(connected)
         with suppress(Exception):
-            disown()
+            withdraw_cluster()
     return is_flushed
 
 
-def make_way(connected: Any, platform: Platform) -> None:
+def prepare_restart(connected: Any, platform: Platform) -> None:
     """Stops the platform's actors and dedicated replicas so that they are recreated.
 
     The shared replicas serve requests in the meantime.
     """
-    finish(connected, platform.settings.serving.places, remove=False)
-    _end_actors(connected)
-    replicas = RayOwnReplicas(platform)
+    flush_and_stop(connected, platform.settings.serving.places, remove=False)
+    _kill_actors(connected)
+    replicas = RayDedicatedReplicas(platform)
     for model in replicas.there() or ():
         replicas.move(model, Stage.THERE)
         replicas.move(model, Stage.NONE)
@@ -509,19 +523,19 @@ def _remove(connected: Any) -> None:
             with suppress(Exception):
                 # Streams of language models may take an hour.
                 gateway.undeploy() if name == gateway.APP else serve.delete(name)
-    _end_actors(connected)
+    _kill_actors(connected)
 
 
-def _end_actors(connected: Any) -> None:
+def _kill_actors(connected: Any) -> None:
     for name in actor_names(connected):
-        if name == CONTROL or _is_ours(name):
-            _end_actor(connected, name)
+        if name == CONTROL or _is_managed_actor(name):
+            _kill_actor(connected, name)
 
 
-def _end_actor(connected: Any, name: str) -> None:
+def _kill_actor(connected: Any, name: str) -> None:
     with suppress(ValueError):  # already stopped
         connected.kill(connected.get_actor(name, namespace=NAMESPACE), no_restart=True)
 
 
-def _is_ours(name: str) -> bool:
+def _is_managed_actor(name: str) -> bool:
     return name == EVENTS or name.startswith((PREDICTIONS, f"{STREAM}:", f"{CACHE}:"))

@@ -16,13 +16,13 @@ from tondo.app.catalog.deployment_status import (
     PENDING,
     VALIDATING,
     Candidate,
-    Verdict,
+    ValidationVerdict,
     progress_of,
     status_of,
 )
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
-from tondo.app.catalog.production import held, was_champion
-from tondo.app.catalog.resources import DEFINITIONS, Stored
+from tondo.app.catalog.production import gate_block_reason, was_champion
+from tondo.app.catalog.resources import DEFINITIONS, StoredResource
 from tondo.app.catalog.run_status import is_open
 from tondo.app.catalog.served_models import policies_of, projects_in, served_models
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
@@ -41,9 +41,14 @@ from tondo.app.cluster.policy.reconcile import (
     reconcile,
 )
 from tondo.app.cluster.service.loop.experiments import Experiments
-from tondo.app.cluster.service.loop.world import MemoryOwn, OwnReplicas, Validator, World
+from tondo.app.cluster.service.loop.world import (
+    ClusterRuntime,
+    DedicatedReplicaManager,
+    MemoryDedicatedReplicas,
+    Validator,
+)
 from tondo.app.control.service import ControlService
-from tondo.app.deployments.policy.dedicated_replicas import Scales
+from tondo.app.deployments.policy.dedicated_replicas import LoadTracker
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, cache_actors, stream_actors
@@ -65,15 +70,15 @@ from tondo.serving.models.desired import (
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.gallery import Gallery, SqliteGallery, check_whole, having
 
-_ROUNDS = 12
+_MAX_ROUNDS = 12
 _log = logging.getLogger("tondo.control")
 
 Services = tuple[dict[str, Any], ...]
 Chores = Callable[[], Mapping[str, int]]
 """Runs periodic tasks other than reconciliation; returns a count per task."""
-Gate = Callable[[str, int], Verdict]
+Gate = Callable[[str, int], ValidationVerdict]
 """Decides whether to allow new versions, given a service and its check's maximum age (µs)."""
-Spent = Callable[[str, float], bool]
+BudgetCheck = Callable[[str, float], bool]
 """Checks whether a model's error budget is exhausted, given its availability SLO."""
 FillSchemas = Callable[[Library], Library]
 
@@ -90,7 +95,7 @@ class ControlPlane:
     catalog: Catalog
     gallery: SqliteGallery | Gallery
     artifacts: ArtifactStore
-    world: World
+    world: ClusterRuntime
     validate: Validator
     _: KW_ONLY
     fetched: bool = False
@@ -101,18 +106,18 @@ class ControlPlane:
     staging_timeout_us: int = 60_000_000
     chores: Chores = dict
     caches: int = 0
-    gate: Gate = lambda service, within: Verdict()
-    spent: Spent = lambda model, availability: False
-    own: OwnReplicas = field(default_factory=MemoryOwn)
+    gate: Gate = lambda service, within: ValidationVerdict()
+    spent: BudgetCheck = lambda model, availability: False
+    own: DedicatedReplicaManager = field(default_factory=MemoryDedicatedReplicas)
     report: Callable[[Exception | None], None] = lambda error: None
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
-        self._scales = Scales()
+        self._scales = LoadTracker()
         self._experiments = Experiments(
             self.catalog, self.gallery, self.world, self._verdict, self.clock
         )
-        self._defined: tuple[object, Library, Services] | None = None
+        self._definitions_cache: tuple[object, Library, Services] | None = None
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a command of the control service and returns its result."""
@@ -133,9 +138,9 @@ class ControlPlane:
         counts: Counter[str] = Counter()
         try:
             self._scales.weigh(self.own.work, self.clock.now())
-            for _ in range(_ROUNDS):
+            for _ in range(_MAX_ROUNDS):
                 actions = self._actions()
-                failures = self._do_all(actions, counts)
+                failures = self._execute_all(actions, counts)
                 # Harmful experiments must be stopped even if an action failed.
                 has_changed = self._experiments.step()
                 if failures:
@@ -151,7 +156,7 @@ class ControlPlane:
             counts.update(self.chores())
         return counts
 
-    def _do_all(self, actions: Sequence[Action], counts: Counter[str]) -> list[Exception]:
+    def _execute_all(self, actions: Sequence[Action], counts: Counter[str]) -> list[Exception]:
         """Runs all actions and returns the failures.
 
         Progress updates run first, in one transaction, because restarting all replicas can update
@@ -160,14 +165,14 @@ class ControlPlane:
         updates = [action for action in actions if isinstance(action, Remember)]
         others = (action for action in actions if not isinstance(action, Remember))
         with self.catalog.together():
-            failures = self._do_each(updates, counts)
-        return failures + self._do_each(others, counts)
+            failures = self._execute_each(updates, counts)
+        return failures + self._execute_each(others, counts)
 
-    def _do_each(self, actions: Iterable[Action], counts: Counter[str]) -> list[Exception]:
+    def _execute_each(self, actions: Iterable[Action], counts: Counter[str]) -> list[Exception]:
         failures: list[Exception] = []
         for action in actions:
             try:
-                self._do(action)
+                self._execute(action)
                 counts[type(action).__name__] += 1
             except Exception as error:
                 counts["Failure"] += 1
@@ -180,11 +185,11 @@ class ControlPlane:
         self.world.refresh_streams(library.sources())
         projects = projects_in(s.resource for s in self.catalog.list("Project"))
         deployments = tuple(_deployment(each, projects, self.spent) for each in stored)
-        observed = self._observed(stored, deployments)
+        observed = self._observe(stored, deployments)
         desired = Desired(
             deployments,
             services=services_digest(services, self._policies(observed.pushed), self._projects()),
-            actors=wanted_actors(library, self.caches, self.world.apart()),
+            actors=desired_actors(library, self.caches, self.world.apart()),
             # If two deployments serve one model, the first by name wins.
             own=self._scales.own({d.model: d.replicas for d in deployments[::-1]}, observed.own),
             arms=self._experiments.running(),
@@ -192,7 +197,9 @@ class ControlPlane:
         timeout = self.staging_timeout_us
         return reconcile(desired, observed, self.clock.now(), staging_timeout=timeout)
 
-    def _observed(self, stored: Sequence[Stored], deployments: Sequence[Deployment]) -> Observed:
+    def _observe(
+        self, stored: Sequence[StoredResource], deployments: Sequence[Deployment]
+    ) -> Observed:
         last = load_state(self.state_file) or DesiredState(generation=0)
         splits = {split.model: split for split in last.splits}
         return Observed(
@@ -222,21 +229,21 @@ class ControlPlane:
         """The library and the plans of its services, rebuilt only when the catalog changes."""
         stored = self.catalog.list(*DEFINITIONS)
         key = tuple((s.resource.address, s.version) for s in stored)
-        is_cached = self._defined is not None and self._defined[0] == key
-        if not is_cached or self._defined is None:
+        is_cached = self._definitions_cache is not None and self._definitions_cache[0] == key
+        if not is_cached or self._definitions_cache is None:
             replaced = self.catalog.replaced("FeatureView")
             library = self.fill_schemas(library_of((s.resource for s in stored), replaced))
             plans = tuple(_plans(library))
             lacks_schema = any(source.schema is None for source in library.sources())
             # A missing table may be created at any time, and then its services can be planned.
-            self._defined = (None if lacks_schema else key, library, plans)
-        return self._defined[1], self._defined[2]
+            self._definitions_cache = (None if lacks_schema else key, library, plans)
+        return self._definitions_cache[1], self._definitions_cache[2]
 
-    def _do(self, action: Action) -> None:
+    def _execute(self, action: Action) -> None:
         if isinstance(action, Remember):
-            self._remember(action)
+            self._save_progress(action)
         elif isinstance(action, Validate):
-            self._judge(action)
+            self._validate_candidate(action)
         elif isinstance(action, Push):
             self._push(action)
         elif isinstance(action, StartActor):
@@ -246,7 +253,7 @@ class ControlPlane:
         elif isinstance(action, MoveOwn):
             self.own.move(action.model, action.to, action.needs)
 
-    def _remember(self, action: Remember) -> None:
+    def _save_progress(self, action: Remember) -> None:
         before = self.catalog.get("Deployment", action.deployment).status
         if progress_of(before) != action.before:
             return  # changed concurrently by a user; the next round picks that up
@@ -256,52 +263,60 @@ class ControlPlane:
             fields = {"deployment": action.deployment, "phase": status.phase}
             _log.info("%s", action.progress.message, extra=fields)
 
-    def _judge(self, action: Validate) -> None:
+    def _validate_candidate(self, action: Validate) -> None:
         name, candidate = action.deployment, action.candidate
         verdict = self._verdict(self.catalog.get("Deployment", name), candidate)
         progress = progress_of(self.catalog.get("Deployment", name).status)
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
         if progress.target == candidate and is_waiting:  # not superseded or aborted
-            self._remember(Remember(name, replace(progress, verdict=verdict), progress))
+            self._save_progress(Remember(name, replace(progress, verdict=verdict), progress))
 
-    def _verdict(self, stored: Stored, candidate: Candidate) -> Verdict:
+    def _verdict(self, stored: StoredResource, candidate: Candidate) -> ValidationVerdict:
         """Whether a deployment may serve a version."""
         spec = DeploymentSpec.model_validate(stored.resource.spec)
-        verdict = self._held(spec, candidate)
+        verdict = self._check_training_gates(spec, candidate)
         if not verdict.refused:
-            verdict = self._gated(spec, progress_of(stored.status).serving)
+            verdict = self._check_consistency(spec, progress_of(stored.status).serving)
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
         if verdict.answers and spec.fallback.constant is not None:
             what = f"the model predicts {verdict.answers}, but its fallback is a constant"
-            return Verdict(what, "Use a fallback model with the same output type.", again=True)
+            return ValidationVerdict(
+                what, "Use a fallback model with the same output type.", again=True
+            )
         return verdict
 
-    def _held(self, spec: DeploymentSpec, candidate: Candidate) -> Verdict:
+    def _check_training_gates(
+        self, spec: DeploymentSpec, candidate: Candidate
+    ) -> ValidationVerdict:
         """Rejects a version that failed its training gates, unless it was force-promoted.
 
         The check applies only to deployments with a rollout.
         """
         if spec.rollout is None:
-            return Verdict()
+            return ValidationVerdict()
         version = self.gallery.get(spec.family, candidate.version)
         if is_open(self.catalog, version) and not was_champion(self.gallery, version):
-            return Verdict("its training run has not finished evaluating its gates", again=True)
-        why = held(self.catalog, self.gallery, version)
+            return ValidationVerdict(
+                "its training run has not finished evaluating its gates", again=True
+            )
+        why = gate_block_reason(self.catalog, self.gallery, version)
         if not why:
-            return Verdict()
+            return ValidationVerdict()
         hint = f"To allow it: tondo models promote {version.name} --force --reason accepted"
-        return Verdict(f"its gates held it: {why}", hint)
+        return ValidationVerdict(f"its gates held it: {why}", hint)
 
-    def _gated(self, spec: DeploymentSpec, serving: Candidate | None) -> Verdict:
+    def _check_consistency(
+        self, spec: DeploymentSpec, serving: Candidate | None
+    ) -> ValidationVerdict:
         """Runs the consistency gate on the serving version's services; a first version passes."""
         max_age = spec.checked_within
         if max_age is None or serving is None:
-            return Verdict()
+            return ValidationVerdict()
         digest = serving.digest.partition("/")[0]
         services = {version.service for version in self.gallery.search(having("digest", digest))}
         verdicts = (self.gate(service, max_age) for service in sorted(services))
-        return next((verdict for verdict in verdicts if verdict.refused), Verdict())
+        return next((verdict for verdict in verdicts if verdict.refused), ValidationVerdict())
 
     def _push(self, action: Push) -> None:
         last = load_state(self.state_file) or DesiredState(generation=0)
@@ -374,7 +389,7 @@ def services_digest(
     return hashlib.sha256(canonical(content)).hexdigest()[:16]
 
 
-def _is_stalled(stored: Stored) -> bool:
+def _is_stalled(stored: StoredResource) -> bool:
     """Returns whether a deployment has no version, or its version did not pass validation.
 
     A deployment that is still validating is not stalled, since it is about to be pushed.
@@ -383,7 +398,9 @@ def _is_stalled(stored: Stored) -> bool:
     return status.phase == PENDING or bool((status.detail.get("verdict") or {}).get("refused"))
 
 
-def _deployment(stored: Stored, projects: Mapping[str, ProjectSpec], spent: Spent) -> Deployment:
+def _deployment(
+    stored: StoredResource, projects: Mapping[str, ProjectSpec], spent: BudgetCheck
+) -> Deployment:
     spec = DeploymentSpec.model_validate(stored.resource.spec)
     project = projects[stored.resource.project]
     is_waiting = spec.rollout is not None and stored.status.phase == VALIDATING
@@ -404,7 +421,7 @@ def _deployment(stored: Stored, projects: Mapping[str, ProjectSpec], spent: Spen
     )
 
 
-def wanted_actors(library: Library, caches: int, apart: Collection[str] = ()) -> frozenset[str]:
+def desired_actors(library: Library, caches: int, apart: Collection[str] = ()) -> frozenset[str]:
     """Returns the names of the prediction log, cache and stream actors that should run.
 
     Each node in ``apart`` (those without the shared home) gets its own prediction writer.

@@ -6,19 +6,24 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Protocol
 
-from tondo.app.catalog.deployment_status import Candidate, Replica, Slot, Verdict
-from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
+from tondo.app.catalog.deployment_status import (
+    Candidate,
+    Replica,
+    ReplicaModelReport,
+    ValidationVerdict,
+)
+from tondo.app.deployments.policy.dedicated_replicas import LoadSample, Stage
 from tondo.app.errors import Unavailable
 from tondo.features.definitions.sources import Source
 from tondo.serving.arms.evidence import Tally
-from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
+from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own
 from tondo.serving.models.desired import DesiredState
 
-Validator = Callable[[str, Candidate], Verdict]
+Validator = Callable[[str, Candidate], ValidationVerdict]
 """Checks a candidate of a family before it is served."""
 
 
-class World(Protocol):
+class ClusterRuntime(Protocol):
     """Observes and changes the cluster's replicas and actors. Every change is idempotent."""
 
     def replicas(self) -> Sequence[Replica] | None:
@@ -54,49 +59,49 @@ class World(Protocol):
         ...
 
 
-class OwnReplicas(Protocol):
+class DedicatedReplicaManager(Protocol):
     """Manages replicas that are dedicated to a single model."""
 
     def there(self) -> Mapping[str, Own] | None:
         """The models that have dedicated replicas; None while Serve is not responding."""
         ...
 
-    def move(self, model: str, to: Stage, needs: Needs = NOTHING) -> None:
+    def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
         """Moves a model's dedicated replicas to a stage, without waiting for them."""
         ...
 
-    def work(self) -> Work | None:
+    def work(self) -> LoadSample | None:
         """The busy time of each model; None while Serve is not responding."""
         ...
 
 
-class MemoryOwn(OwnReplicas):
+class MemoryDedicatedReplicas(DedicatedReplicaManager):
     """Dedicated replicas in memory, which are ready while ``state`` is ``RUNNING``."""
 
     def __init__(self) -> None:
         self.state = "RUNNING"
-        self.worked: Work | None = None
+        self.worked: LoadSample | None = None
         self.moves: list[tuple[str, Stage]] = []
-        self._there: dict[str, tuple[Stage, Needs]] = {}
+        self._stages: dict[str, tuple[Stage, Needs]] = {}
 
     def there(self) -> Mapping[str, Own]:
         is_up = self.state == "RUNNING"
         return {
             model: Own(self.state, int(is_up), stage == Stage.ASKED, needs)
-            for model, (stage, needs) in self._there.items()
+            for model, (stage, needs) in self._stages.items()
         }
 
-    def move(self, model: str, to: Stage, needs: Needs = NOTHING) -> None:
+    def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
         self.moves.append((model, to))
-        self._there[model] = to, needs
+        self._stages[model] = to, needs
         if to == Stage.NONE:
-            del self._there[model]
+            del self._stages[model]
 
-    def work(self) -> Work | None:
+    def work(self) -> LoadSample | None:
         return self.worked
 
 
-class MemoryWorld(World):
+class MemoryClusterRuntime(ClusterRuntime):
     """An in-memory cluster whose replicas load any model whose digest is not in ``unloadable``.
 
     Set ``count`` to None to simulate a Serve outage. The first replica reports ``tallies`` for
@@ -111,7 +116,7 @@ class MemoryWorld(World):
         self.others: set[str] = set()
         self.pushes: list[DesiredState] = []
         self.tallies: dict[str, Tally] = {}
-        self._held: list[dict[str, Slot]] = [{}, {}]
+        self._held: list[dict[str, ReplicaModelReport]] = [{}, {}]
 
     def replicas(self) -> Sequence[Replica] | None:
         if self.count is None:
@@ -130,10 +135,10 @@ class MemoryWorld(World):
         for replica in self._held:
             slots = {}
             for model in state.models:
-                old = replica.get(model.name, Slot(None, "", False))
-                slot = Slot(model.version, model.digest, True)
+                old = replica.get(model.name, ReplicaModelReport(None, "", False))
+                slot = ReplicaModelReport(model.version, model.digest, True)
                 if reason := self.unloadable.get(model.digest, ""):
-                    slot = Slot(old.version, old.digest, False, reason)
+                    slot = ReplicaModelReport(old.version, old.digest, False, reason)
                 slots[model.name] = replace(slot, generation=state.generation)
             replica.clear()
             replica.update(slots)

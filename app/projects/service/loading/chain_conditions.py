@@ -7,7 +7,7 @@ from typing import Any
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DefinitionError
-from tondo.app.projects.service.loading.source_lines import places_of
+from tondo.app.projects.service.loading.source_lines import resource_locations
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.models.chain import FLAGS, is_range
 
@@ -29,13 +29,14 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
                 if name in names and name not in available:
                     problem = "that part has not run yet", "Refer to an earlier part."
                 else:
-                    problem = _impossible(allowed, available.get(name, ""))
+                    problem = _find_mismatch(allowed, available.get(name, ""))
                 if problem[0]:
-                    message = f"{_place(chain, path)}: {condition} can never match: {problem[0]}"
+                    message = f"{_location(chain, path)}: {condition} can never match: {problem[0]}"
                     raise DefinitionError(message, problem[1])
                 if name not in available:
                     yield (
-                        f"{_place(chain, path)}: {condition} names neither an earlier part nor a "
+                        f"{_location(chain, path)}: {condition} names neither an "
+                        "earlier part nor a "
                         "known key or request field of the models, so it only matches requests "
                         f"that add the field {name!r}. {did_you_mean(name, available, 'names')}"
                     )
@@ -43,18 +44,18 @@ def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Ite
         for name in part["reads"]:
             if model_fields is not None and name not in model_fields:
                 yield (
-                    f"{_place(chain, ('spec', 'parts', index, 'reads', name))}: {part['model']} "
+                    f"{_location(chain, ('spec', 'parts', index, 'reads', name))}: {part['model']} "
                     f"has no request field {name!r} to receive a prediction. "
                     f"{did_you_mean(name, model_fields, 'fields')}"
                 )
 
 
-def _place(chain: Resource, path: Sequence[Any]) -> str:
-    location = places_of(chain, *path)[-1] if chain.origin else ""
+def _location(chain: Resource, path: Sequence[Any]) -> str:
+    location = resource_locations(chain, *path)[-1] if chain.origin else ""
     return f"{location}: {chain.address}" if location else chain.address
 
 
-def _impossible(allowed: Sequence[Any], dtype: str) -> tuple[str, str]:
+def _find_mismatch(allowed: Sequence[Any], dtype: str) -> tuple[str, str]:
     """Returns a reason and hint if no ``dtype`` value can match ``allowed``, or empty strings."""
     strings = [value for value in allowed if isinstance(value, str)]
     numbers = [value for value in allowed if not isinstance(value, str)]

@@ -10,13 +10,13 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource
-from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL, Unapplied
+from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL, UnappliedResource
 from tondo.features.definitions.creations import Creation
-from tondo.features.definitions.fingerprint import silent
+from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.serial import to_data
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
-_KEEP = "Assign it to its own variable, or append it to a flat list"
+_ASSIGN_HINT = "Assign it to its own variable, or append it to a flat list"
 _DEFINITIONS = tuple(DEFINITIONS.values())
 
 
@@ -28,7 +28,7 @@ def is_in_project(creation: Creation, directory: Path) -> bool:
     return not any(is_project(each) for each in file.parents if directory in each.parents)
 
 
-def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[Unapplied]:
+def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[UnappliedResource]:
     """Everything that was created, except templates and the sources of spines.
 
     ``main`` is the file whose variables are applied.
@@ -41,7 +41,9 @@ def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[Una
         if creation.is_internal or id(definition) in used:
             continue
         if _is_model(definition):
-            yield Unapplied(creation.file, creation.line, FAMILY, definition.family, MOVE_MODEL)
+            yield UnappliedResource(
+                creation.file, creation.line, FAMILY, definition.family, MOVE_MODEL
+            )
         else:
             suffix = (
                 "."
@@ -49,12 +51,18 @@ def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[Una
                 else f", and import that by name in {DEFINITIONS_FILE}."
             )
             kind = type(definition).__name__
-            yield Unapplied(creation.file, creation.line, kind, definition.name, _KEEP + suffix)
+            yield UnappliedResource(
+                creation.file, creation.line, kind, definition.name, _ASSIGN_HINT + suffix
+            )
 
 
-def overwritten(creations: Sequence[Creation], resources: Sequence[Resource]) -> Iterator[str]:
+def override_warnings(
+    creations: Sequence[Creation], resources: Sequence[Resource]
+) -> Iterator[str]:
     """Yields a warning for each definition overridden by another with the same name."""
-    applied = {r.address: silent(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS}
+    applied = {
+        r.address: strip_metadata(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS
+    }
     copied = {id(creation.original) for creation in creations}
     winners: dict[str, Creation] = {}
     losers: dict[str, Creation] = {}
@@ -65,19 +73,19 @@ def overwritten(creations: Sequence[Creation], resources: Sequence[Resource]) ->
         address = f"{type(definition).__name__}/{definition.name}"
         if address not in applied:
             continue
-        if silent(to_data(definition)) == applied[address]:
+        if strip_metadata(to_data(definition)) == applied[address]:
             winners.setdefault(address, creation)
         elif not creation.is_internal and id(definition) not in copied:
             losers.setdefault(address, creation)
     for address, loser in losers.items():
         yield (
             f"{loser.file}:{loser.line}: {address} is defined again "
-            f"{_where(winners.get(address), loser)}, and only that one is applied. "
+            f"{_describe_location(winners.get(address), loser)}, and only that one is applied. "
             "Remove or rename one of them."
         )
 
 
-def _where(winner: Creation | None, loser: Creation) -> str:
+def _describe_location(winner: Creation | None, loser: Creation) -> str:
     if winner is None:
         return "outside the project"
     return (
@@ -88,14 +96,14 @@ def _where(winner: Creation | None, loser: Creation) -> str:
 def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
     """Warnings for generators that never ran, and so have created nothing to record."""
     for name, value in vars(module).items():
-        if _is_waiting(value):
+        if _is_unconsumed(value):
             yield (
                 f"{file}: {name} is an iterator that never runs, so any definitions in it are not "
                 "applied. Wrap it in list()."
             )
 
 
-def _is_waiting(value: Any) -> bool:
+def _is_unconsumed(value: Any) -> bool:
     if isinstance(value, map):  # its inputs show what is left, without running the function
         inputs = value.__reduce__()[1][1:]
         return all(operator.length_hint(each) for each in inputs)

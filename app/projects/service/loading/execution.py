@@ -38,11 +38,11 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
     if not file.exists():
         raise NotFound(f"file {file} not found")
     is_main = file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists()
-    with located(file):
+    with locate_errors(file):
         try:
             module, created = _execute(file, is_importable=is_main)
         except (AttributeError, ImportError, NameError) as error:
-            if not is_main or _place(error, file).startswith(f"{file}:"):
+            if not is_main or _error_location(error, file).startswith(f"{file}:"):
                 raise
             # An imported file may need names from further down in this one. That works in a
             # script, which the import runs a second time, and earlier releases ran it as one.
@@ -59,7 +59,7 @@ def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creat
     spec = importlib.util.spec_from_file_location(name, file, loader=loader)
     assert spec is not None
     module, creations = importlib.util.module_from_spec(spec), list[Creation]()
-    with _importable(import_folders(file)), recording(creations):
+    with _prepend_import_paths(import_folders(file)), recording(creations):
         sys.modules[name] = module
         if is_importable:
             sys.modules[file.stem] = module
@@ -68,7 +68,7 @@ def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creat
 
 
 @contextmanager
-def _importable(folders: Sequence[Path]) -> Iterator[None]:
+def _prepend_import_paths(folders: Sequence[Path]) -> Iterator[None]:
     """Puts folders first in the import path while a file is loaded, as Python does for scripts.
 
     Modules with the same names that were loaded from elsewhere are restored afterwards.
@@ -94,7 +94,7 @@ def _importable(folders: Sequence[Path]) -> Iterator[None]:
 
 
 @contextmanager
-def located(file: Path) -> Iterator[None]:
+def locate_errors(file: Path) -> Iterator[None]:
     """Turns any error of the project's code into a DefinitionError with file and line."""
     try:
         yield
@@ -103,10 +103,10 @@ def located(file: Path) -> Iterator[None]:
         location = f"{error.filename}:{error.lineno}" if error.lineno else str(file)
         raise DefinitionError(f"{location}: {error.msg}", line) from error
     except TondoError as error:
-        location = _place(error, file)
+        location = _error_location(error, file)
         raise DefinitionError(f"{location}: {error.what}", error.hint) from error
     except (Exception, SystemExit) as error:
-        location = _place(error, file)
+        location = _error_location(error, file)
         message = f"{location}: {type(error).__name__}: {error}"
         raise DefinitionError(message, _fix_hint(error)) from error
 
@@ -163,7 +163,7 @@ def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
     return namespace.get(name, function) is not function
 
 
-def _place(error: BaseException, file: Path) -> str:
+def _error_location(error: BaseException, file: Path) -> str:
     """The file and line of the innermost call in the project."""
     calls = reversed(traceback.extract_tb(error.__traceback__))
     project = import_folders(file)[1]

@@ -9,11 +9,11 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
-from tondo.app.catalog.bare_numbers import doubtful_numbers
+from tondo.app.catalog.bare_numbers import bare_number_warnings
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import SPECS, readable_spec
 from tondo.app.catalog.validation import FieldPath, misread_values
-from tondo.app.catalog.yaml_places import Document, read_documents
+from tondo.app.catalog.yaml_places import YamlDocument, read_documents
 from tondo.app.projects.service.loading.source_lines import YAML
 
 _EFFECTS_OF_BLANK = {
@@ -24,7 +24,7 @@ _EFFECTS_OF_BLANK = {
 _LONG_PERIODS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
 """The fields in which 6m may well mean months instead of minutes."""
 _CRON_SIZES = (60, 24, 31, 12, 7)
-_NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
+_FIELD_DEPENDENCIES: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
     ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
     ("Rule", "timezone"): ("cron", lambda spec: spec["cron"]),
     ("Schedule", "timezone"): ("cron", lambda spec: spec["cron"]),
@@ -51,7 +51,7 @@ def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
                 yield f"{document.place('spec', *path)}: {document.address}: {field} {problem}"
 
 
-def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
+def _problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
     spec = document.data.get("spec") or {}
     for path, raw, parsed in misread_values(spec, resource.spec):
         if raw is not None:
@@ -80,8 +80,8 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
         yield ("columns",), "is empty, so the monitor compares nothing. Remove the field."
     if resource.kind == "Rule" and not resource.spec["budget"]:
         yield ("budget",), "is 0, so the rule never acts."
-    yield from doubtful_numbers(spec, readable_spec(resource.kind, resource.spec))
-    for (kind, name), (dependency, has_effect) in _NEEDS.items():
+    yield from bare_number_warnings(spec, readable_spec(resource.kind, resource.spec))
+    for (kind, name), (dependency, has_effect) in _FIELD_DEPENDENCIES.items():
         if kind == resource.kind and not has_effect(resource.spec):
             is_default = resource.spec[name] == SPECS[kind].model_fields[name].default
             if not is_default:

@@ -21,11 +21,11 @@ def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) 
         case ast.Call(ast.Name("int" | "round")):
             return  # an explicit conversion to microseconds
         case ast.BinOp(ast.BinOp(op=ast.Mult()) as left, ast.Div(), right) if (
-            _type(left.right, variables) is Duration is _type(right, variables)
+            _infer_type(left.right, variables) is Duration is _infer_type(right, variables)
         ):
             return  # the units cancel
         case ast.BinOp(left, operator, right) if (
-            _type(left, variables) is float and _type(right, variables) is Duration
+            _infer_type(left, variables) is float and _infer_type(right, variables) is Duration
         ):
             number, length = ast.unparse(left), ast.unparse(right)
             hint = f"Write the duration first: ({length}) * ({number})."
@@ -39,7 +39,7 @@ def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) 
         yield from lost_unit_warnings(file, child, variables)
 
 
-def _type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
+def _infer_type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
     """Infers an expression's type statically, or returns None."""
     match node:
         case ast.Constant(value):
@@ -55,9 +55,11 @@ def _type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
         ):
             return float
         case ast.UnaryOp(operand=operand):
-            return _type(operand, variables)
+            return _infer_type(operand, variables)
         case ast.BinOp(left, operator, right):
-            return _result_type({_type(left, variables), _type(right, variables)}, operator)
+            return _result_type(
+                {_infer_type(left, variables), _infer_type(right, variables)}, operator
+            )
     return None
 
 

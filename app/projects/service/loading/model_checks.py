@@ -16,7 +16,7 @@ from tondo.app.projects.service.training_settings import read_settings
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, duration, is_duration
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
-from tondo.features.values.checks import how_to_write, is_round_in_another_unit
+from tondo.features.values.checks import duration_hint, is_round_in_another_unit
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -99,5 +99,5 @@ def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
         if 0 < length < SECOND or is_round_in_another_unit(length):
             yield (
                 f"{address}: {name} is only {duration(length)}, because a bare number such as "
-                f"{length} means microseconds. {how_to_write(length)}"
+                f"{length} means microseconds. {duration_hint(length)}"
             )

@@ -50,17 +50,21 @@ def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[
 def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library) -> Iterator[str]:
     plan, address = resolve(library, model.service), f"ModelFamily/{model.family}"
     outputs = [output.column for output in plan.outputs]
-    yield from _unmatched(f"{address}: without", model.without, [*(model.columns or outputs)])
+    yield from _unmatched_warnings(
+        f"{address}: without", model.without, [*(model.columns or outputs)]
+    )
     spine = _spine_columns(model, library, plan)
     if spine:
         yield from _spine_warnings(address, model.spine, spine)
-        yield from _unmatched(f"{address}: segments", model.segments, [*spine, *outputs])
+        yield from _unmatched_warnings(f"{address}: segments", model.segments, [*spine, *outputs])
     for monitor in monitors:
         patterns = [name.partition("[")[0] for name in monitor.spec["columns"]]
         watchable = [*outputs, *(model.columns or ()), "score"]
-        yield from _unmatched(f"{monitor.address}: columns", patterns, watchable)
+        yield from _unmatched_warnings(f"{monitor.address}: columns", patterns, watchable)
         if spine and (segment := monitor.spec["segment"]):
-            yield from _unmatched(f"{monitor.address}: segment", [segment], [*spine, *outputs])
+            yield from _unmatched_warnings(
+                f"{monitor.address}: segment", [segment], [*spine, *outputs]
+            )
 
 
 def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Iterator[str]:
@@ -73,7 +77,7 @@ def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Itera
     }
     for field, names in fields.items():
         unknown = [name for name in names if name not in ("", ARRIVED, *columns)]
-        yield from _unmatched(f"{address}: {field}", unknown, columns)
+        yield from _unmatched_warnings(f"{address}: {field}", unknown, columns)
 
 
 def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> list[str]:
@@ -85,7 +89,9 @@ def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> l
     return [*(name for source in sources for name in source.columns), *plan.key_columns, "label"]
 
 
-def _unmatched(field: str, patterns: Sequence[str], columns: Sequence[str]) -> Iterator[str]:
+def _unmatched_warnings(
+    field: str, patterns: Sequence[str], columns: Sequence[str]
+) -> Iterator[str]:
     for pattern in patterns:
         if not any(fnmatchcase(column, pattern.replace(":", "__")) for column in columns):
             hint = did_you_mean(

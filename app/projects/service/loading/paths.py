@@ -14,21 +14,25 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.catalog.resources import Resource, make, of_definition, read_yaml
+from tondo.app.catalog.resources import Resource, make, read_yaml, resource_from_definition
 from tondo.app.control.warnings.units import bare_number_warnings
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects.service.loading import dropped, model_checks, unapplied
-from tondo.app.projects.service.loading.execution import located, run_file
+from tondo.app.projects.service.loading.execution import locate_errors, run_file
 from tondo.app.projects.service.loading.field_warnings import field_warnings
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.service.loading.model_names import model_name_warnings
-from tondo.app.projects.service.loading.source_lines import YAML, placed_at, places_of
+from tondo.app.projects.service.loading.source_lines import (
+    YAML,
+    locate_definition_errors,
+    resource_locations,
+)
 from tondo.app.projects.service.loading.stale_modules import stale_module_warnings
 from tondo.app.projects.service.loading.unapplied import (
     BIND_DEFINITION,
     FAMILY,
     MOVE_MODEL,
-    Unapplied,
+    UnappliedResource,
 )
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.library import Library
@@ -50,7 +54,7 @@ _KINDS = (Entity, FeatureService, FeatureView, RequestView, Source)
 
 
 @dataclass(frozen=True, slots=True)
-class Loaded:
+class LoadedPath:
     """The resources loaded from a path. ``whole`` is True if they form a complete project.
 
     ``others`` lists definitions seen in the files but not loaded; another path may supply them.
@@ -59,7 +63,7 @@ class Loaded:
     project: str
     resources: tuple[Resource, ...]
     whole: bool
-    others: tuple[Unapplied, ...] = ()
+    others: tuple[UnappliedResource, ...] = ()
     warnings: tuple[str, ...] = ()
     models: tuple[CanvasModel, ...] = ()
 
@@ -75,7 +79,7 @@ def load_paths(
     loaded = [load_path(path, earlier) for path in paths]
     resources = unique(each for part in loaded for each in part.resources)
     others = (each for part in loaded for each in part.others)
-    warnings = unapplied.warnings_about(others, {each.address for each in resources})
+    warnings = unapplied.format_warnings(others, {each.address for each in resources})
     empty = [str(path) for path, part in zip(paths, loaded, strict=True) if not part.resources]
     if paths and not resources:
         raise BadInput(
@@ -108,7 +112,7 @@ def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> Canva
         return None
 
 
-def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
+def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> LoadedPath:
     """Loads the resources from a project directory, Python file or YAML file.
 
     ``earlier`` are the replaced versions of views, which services may pin.
@@ -170,7 +174,7 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
     raise NotFound(f"model {family!r} not found", did_you_mean(family, families, "models"))
 
 
-def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
+def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
     files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML)
     resources = [resource for file in files for resource in _read_yaml(file)]
     modules: dict[Path, ModuleType] = {}
@@ -193,17 +197,17 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
         for r in resources
     ]
     creations = [each for each in creations if dropped.is_in_project(each, directory)]
-    others = [*dropped.candidates(creations, main), *unapplied.in_directory(directory, modules)]
+    others = [*dropped.candidates(creations, main), *unapplied.scan_directory(directory, modules)]
     for file, module in modules.items():
         if file.parent == directory:
             others += _nested_definitions(file, module)
         others += _other_models(file, module)
     warnings = _code_warnings(modules, creations, resources)
     models = tuple(_model_in(modules[file], file) for file in model_files(directory))
-    return Loaded(name, tuple(unique(assigned)), True, _without_repeats(others), warnings, models)
+    return LoadedPath(name, tuple(unique(assigned)), True, _deduplicate(others), warnings, models)
 
 
-def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
+def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
     creations: list[Creation] = []
     module = run_file(file, creations)
     if file.name.lower() == DEFINITIONS_FILE:
@@ -217,20 +221,20 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
         models = (_model_in(module, file),)
     others = [
         *dropped.candidates(creations, file),
-        *unapplied.in_file(file),
+        *unapplied.scan_file(file),
         *_nested_definitions(file, module),
         *_other_models(file, module),
     ]
     warnings = _code_warnings({file: module}, creations, resources)
     loaded = _load_file(file, resources)
-    return replace(loaded, others=_without_repeats(others), warnings=warnings, models=models)
+    return replace(loaded, others=_deduplicate(others), warnings=warnings, models=models)
 
 
 def _code_warnings(
     modules: Mapping[Path, ModuleType], creations: Sequence[Creation], resources: Sequence[Resource]
 ) -> tuple[str, ...]:
     """Returns warnings about overwritten definitions, ineffective code and missing units."""
-    warnings = list(dropped.overwritten(creations, resources))
+    warnings = list(dropped.override_warnings(creations, resources))
     for file, module in modules.items():
         warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
         warnings += unapplied.unused_variants(file, vars(module))
@@ -239,36 +243,36 @@ def _code_warnings(
     warnings += stale_module_warnings(set().union(*map(unapplied.imported_packages, files)))
     specs = [resource.spec for resource in resources]
     for definition in (each.definition for each in creations):
-        if (lines := [*bare_number_warnings(definition)]) and of_definition(
+        if (lines := [*bare_number_warnings(definition)]) and resource_from_definition(
             definition
         ).spec in specs:
             warnings += [line for line in lines if line not in warnings]
     return tuple(warnings)
 
 
-def _without_repeats(others: Iterable[Unapplied]) -> tuple[Unapplied, ...]:
+def _deduplicate(others: Iterable[UnappliedResource]) -> tuple[UnappliedResource, ...]:
     """Removes duplicate entries, keeping the first occurrence."""
-    by_key: dict[tuple[str, object], Unapplied] = {}
+    by_key: dict[tuple[str, object], UnappliedResource] = {}
     for entry in others:
         by_key.setdefault((entry.kind, entry.name or entry.file), entry)
     return tuple(by_key.values())
 
 
-def _nested_definitions(file: Path, module: ModuleType) -> Iterator[Unapplied]:
+def _nested_definitions(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
     """The definitions that a file holds at any depth, also those with computed names."""
-    for value in _reachable(vars(module).values(), set(), in_modules=True):
+    for value in _walk_values(vars(module).values(), set(), in_modules=True):
         if isinstance(value, _KINDS):
-            yield Unapplied(file, 0, type(value).__name__, value.name, BIND_DEFINITION)
+            yield UnappliedResource(file, 0, type(value).__name__, value.name, BIND_DEFINITION)
 
 
-def _other_models(file: Path, module: ModuleType) -> Iterator[Unapplied]:
+def _other_models(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
     canvas = sys.modules.get("tondo.training.canvas")  # without it, there is no model
-    for value in _reachable(vars(module).values(), set(), in_modules=False) if canvas else ():
+    for value in _walk_values(vars(module).values(), set(), in_modules=False) if canvas else ():
         if canvas and isinstance(value, canvas.CanvasModel):
-            yield Unapplied(file, 0, FAMILY, value.family, MOVE_MODEL)
+            yield UnappliedResource(file, 0, FAMILY, value.family, MOVE_MODEL)
 
 
-def _reachable(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
+def _walk_values(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
     """Yields values, recursing into containers and, optionally, the project's modules."""
     for value in list(values):
         inner = value.values() if isinstance(value, dict) else value
@@ -281,15 +285,15 @@ def _reachable(values: Collection[Any], seen: set[int], *, in_modules: bool) -> 
             continue
         if id(value) not in seen and value is not vars(builtins):
             seen.add(id(value))
-            yield from _reachable(inner, seen, in_modules=in_modules)
+            yield from _walk_values(inner, seen, in_modules=in_modules)
 
 
-def _load_file(file: Path, resources: Sequence[Resource]) -> Loaded:
+def _load_file(file: Path, resources: Sequence[Resource]) -> LoadedPath:
     files = (_find(folder, *PROJECT_FILES) for folder in file.parents)
     project_file = next(filter(None, files), None)
     name = _project_name(_read_yaml(project_file), project_file.parent) if project_file else ""
     assigned = [replace(resource, project=resource.project or name) for resource in resources]
-    return Loaded(name, tuple(unique(assigned)), whole=False)
+    return LoadedPath(name, tuple(unique(assigned)), whole=False)
 
 
 def _find(directory: Path, *names: str) -> Path | None:
@@ -304,7 +308,9 @@ def _find(directory: Path, *names: str) -> Path | None:
 def _project_name(resources: Iterable[Resource], directory: Path) -> str:
     projects = [r for r in resources if r.kind == "Project"]
     if len(projects) > 1:
-        locations = dict.fromkeys(location for each in projects for location in places_of(each))
+        locations = dict.fromkeys(
+            location for each in projects for location in resource_locations(each)
+        )
         raise BadInput(
             f"{directory} defines {len(projects)} projects: in {' and in '.join(locations)}",
             "Keep one resource of kind Project.",
@@ -322,17 +328,17 @@ def _read_yaml(file: Path) -> list[Resource]:
 
 def _definitions(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> list[Resource]:
     library = _library(file, module, earlier)
-    return [of_definition(definition, str(file)) for definition in library.definitions()]
+    return [resource_from_definition(definition, str(file)) for definition in library.definitions()]
 
 
 def _library(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> Library:
     """The checked definitions of a file; errors name the line."""
     library = Library()
     library.remember(*earlier)
-    for definition in _defined_in(module):
-        with placed_at(file, definition):
+    for definition in _module_definitions(module):
+        with locate_definition_errors(file, definition):
             library.add(definition)
-    library.check(partial(placed_at, file))
+    library.check(partial(locate_definition_errors, file))
     return library
 
 
@@ -349,16 +355,16 @@ def check_against_tables(
     for resource in resources:
         definition = resource.definition
         if isinstance(definition, Source) and (definition.schema is not None or definition.at):
-            with placed_at(Path(resource.origin), definition):
+            with locate_definition_errors(Path(resource.origin), definition):
                 check(definition)
         if isinstance(definition, FeatureView) and definition.source.schema is None:
             library = Library()
             library.add(definition)
-            with placed_at(Path(resource.origin), definition):
+            with locate_definition_errors(Path(resource.origin), definition):
                 fill(library)
 
 
-def _defined_in(module: ModuleType) -> list[Any]:
+def _module_definitions(module: ModuleType) -> list[Any]:
     """The definitions in the variables of a file, and in their lists and dicts."""
     definitions: list[Any] = []
     for value in vars(module).values():
@@ -372,7 +378,7 @@ def _family(file: Path, module: ModuleType) -> Resource:
     from tondo.training.parameters import check_parameters
 
     model = _model_in(module, file)
-    with located(file):
+    with locate_errors(file):
         check_parameters(model)
     spec = {"service": model.service, "metric": model.metric, "owner": model.owner}
     if model.answers_several:
@@ -388,8 +394,8 @@ def unique(resources: Iterable[Resource]) -> list[Resource]:
         other = seen.setdefault(resource.address, resource)
         if other != resource:
             raise BadInput(
-                f"{resource.address} is defined twice: in {places_of(other)[0]} and in "
-                f"{places_of(resource)[-1]}",
+                f"{resource.address} is defined twice: in {resource_locations(other)[0]} and in "
+                f"{resource_locations(resource)[-1]}",
                 "Rename one of them.",
             )
     return list(seen.values())

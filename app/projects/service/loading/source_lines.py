@@ -16,20 +16,24 @@ YAML = (".yaml", ".yml")
 
 
 @contextmanager
-def placed_at(file: Path, definition: Definition) -> Iterator[None]:
+def locate_definition_errors(file: Path, definition: Definition) -> Iterator[None]:
     """Prefixes errors with the file and line of a definition."""
     try:
         yield
     except TondoError as error:
-        raise DefinitionError(f"{place_of(file, definition)}: {error.what}", error.hint) from error
+        raise DefinitionError(
+            f"{definition_location(file, definition)}: {error.what}", error.hint
+        ) from error
 
 
-def place_of(file: Path, definition: Definition) -> str:
+def definition_location(file: Path, definition: Definition) -> str:
     """``file:line`` of the call that creates a definition, or the file if there is no such call."""
-    return _last_place(file, lambda node: isinstance(node, ast.Call) and _makes(node, definition))
+    return _last_location(
+        file, lambda node: isinstance(node, ast.Call) and _creates(node, definition)
+    )
 
 
-def _last_place(file: Path, predicate: Callable[[ast.AST], bool]) -> str:
+def _last_location(file: Path, predicate: Callable[[ast.AST], bool]) -> str:
     """Returns ``file:line`` for the last matching node, since a duplicate comes last."""
     try:
         tree = ast.parse(file.read_text(encoding="utf-8"))
@@ -40,13 +44,13 @@ def _last_place(file: Path, predicate: Callable[[ast.AST], bool]) -> str:
     return f"{file}:{max(lines)}" if lines else str(file)
 
 
-def places_of(resource: Resource, *field: str | int) -> list[str]:
+def resource_locations(resource: Resource, *field: str | int) -> list[str]:
     """Returns each ``file:line`` that defines a resource or field, or just the file if unknown."""
     file = Path(resource.origin)
     if resource.definition is not None:
-        return [place_of(file, resource.definition)]
+        return [definition_location(file, resource.definition)]
     if file.suffix.lower() not in YAML:
-        return [_last_place(file, _makes_model)]
+        return [_last_location(file, _assigns_model)]
     try:
         documents = read_documents(file.read_text(encoding="utf-8"), str(file))
     except (OSError, UnicodeDecodeError, BadInput):  # it was changed since it was applied
@@ -57,14 +61,14 @@ def places_of(resource: Resource, *field: str | int) -> list[str]:
 
 def location_prefix(resource: Resource, *field: str | int) -> str:
     """Returns a ``file:line:`` warning prefix, or an empty string if the file is unknown."""
-    return f"{places_of(resource, *field)[-1]}: " if resource.origin else ""
+    return f"{resource_locations(resource, *field)[-1]}: " if resource.origin else ""
 
 
-def _makes_model(node: ast.AST) -> bool:
+def _assigns_model(node: ast.AST) -> bool:
     return isinstance(node, ast.Assign) and "MODEL" in map(ast.unparse, node.targets)
 
 
-def _makes(node: ast.Call, definition: Definition) -> bool:
+def _creates(node: ast.Call, definition: Definition) -> bool:
     callee = getattr(node.func, "attr", getattr(node.func, "id", ""))
     values = [
         *node.args[:1],

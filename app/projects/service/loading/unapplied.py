@@ -31,7 +31,7 @@ BIND_DEFINITION = "Assign it to its own variable, or put it in a flat list or di
 _OTHER_VERSION = "Another file defines it differently. Keep only one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
-_INVALID = "The file is not valid Python. Run it to see why."
+_INVALID_PYTHON_HINT = "The file is not valid Python. Run it to see why."
 _PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
 _RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
@@ -42,15 +42,15 @@ _NEVER_RESOURCES = (
     *("~", ".bak", ".orig", ".rej"),
 )
 """File suffixes of documents, data and backups."""
-_LARGEST = 2_000_000
+_MAX_FILE_BYTES = 2_000_000
 """Larger files are data, and are not searched."""
-_MOST = 10
-_MOST_LINKED = 1_000
+_MAX_WARNINGS = 10
+_MAX_LINKED_FILES = 1_000
 """The maximum number of files to search under a symlink, which may point to a data lake."""
 
 
 @dataclass(frozen=True, slots=True)
-class Unapplied:
+class UnappliedResource:
     """A definition or resource that is not applied. ``name`` is empty if it is computed."""
 
     file: Path
@@ -60,7 +60,7 @@ class Unapplied:
     hint: str
 
 
-def warnings_about(candidates: Iterable[Unapplied], applied: Collection[str]) -> list[str]:
+def format_warnings(candidates: Iterable[UnappliedResource], applied: Collection[str]) -> list[str]:
     """Returns a warning for each file with candidates that are not in ``applied``."""
     groups: dict[tuple[Path, str], dict[str, int]] = {}
     for candidate in candidates:
@@ -74,44 +74,47 @@ def warnings_about(candidates: Iterable[Unapplied], applied: Collection[str]) ->
         location = f"{file}:{line}" if line else str(file)
         verb = "is" if len(names) == 1 else "are"
         lines.append(f"{location}: {', '.join(names)} {verb} not applied. {hint}")
-    if len(lines) > _MOST:
-        return [*lines[:_MOST], f"{len(lines) - _MOST:,} more files are not applied"]
+    if len(lines) > _MAX_WARNINGS:
+        return [
+            *lines[:_MAX_WARNINGS],
+            f"{len(lines) - _MAX_WARNINGS:,} more files are not applied",
+        ]
     return lines
 
 
-def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unapplied]:
+def scan_directory(directory: Path, executed: Collection[Path]) -> Iterator[UnappliedResource]:
     """Yields the definitions found by parsing a project. ``executed`` lists the files that ran."""
     files = list(_files(directory))
     trees = {file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON)}
     factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
-    imported = _imported(trees, executed)
+    imported = _imported_files(trees, executed)
     running = [each for file in imported for each in _definitions(trees[file], factories)]
     names = {(kind, name) for _, kind, name in running if name}
     calls = {ast.dump(call) for call, _, _ in running}
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
-        definition_hint = BIND_DEFINITION if is_main else _import(file, directory)
+        definition_hint = BIND_DEFINITION if is_main else _import_hint(file, directory)
         if not tree.body and (constructor := _CONSTRUCTOR.search(_text(file))):
-            yield Unapplied(file, 0, _KINDS[constructor[1]], "", _INVALID)
+            yield UnappliedResource(file, 0, _KINDS[constructor[1]], "", _INVALID_PYTHON_HINT)
         for call, kind, name in _definitions(tree, factories):
             if (kind, name) in names and ast.dump(call) not in calls:
                 # Without a name, it is reported although its address is applied.
-                yield Unapplied(file, call.lineno, f"{kind}/{name}", "", _OTHER_VERSION)
+                yield UnappliedResource(file, call.lineno, f"{kind}/{name}", "", _OTHER_VERSION)
             elif name or file not in imported:
                 hint = MOVE_MODEL if kind == FAMILY else definition_hint
-                yield Unapplied(file, call.lineno, kind, name, hint)
+                yield UnappliedResource(file, call.lineno, kind, name, hint)
     loaded = {file for file in files if file.suffix.lower() in YAML and file.parent == directory}
     for file in files:
         if not (file in loaded or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
             yield from _resources(file, directory, loaded)
 
 
-def in_file(file: Path) -> Iterator[Unapplied]:
+def scan_file(file: Path) -> Iterator[UnappliedResource]:
     """Yields the named definitions found by parsing an executed Python file."""
     for call, kind, name in _definitions(syntax_tree(file), {}):
         if name:
             hint = MOVE_MODEL if kind == FAMILY else BIND_DEFINITION
-            yield Unapplied(file, call.lineno, kind, name, hint)
+            yield UnappliedResource(file, call.lineno, kind, name, hint)
 
 
 def ineffective_code(file: Path) -> Iterator[str]:
@@ -150,7 +153,7 @@ def unused_variants(file: Path, variables: Mapping[str, object]) -> Iterator[str
             yield f"{file}:{name.lineno}: {name.id} is not used. Only MODEL is applied and trained."
 
 
-def _import(file: Path, directory: Path) -> str:
+def _import_hint(file: Path, directory: Path) -> str:
     parts = file.relative_to(directory).with_suffix("").parts
     parts = parts[:-1] if parts[-1] == "__init__" else parts
     move = f"Only {DEFINITIONS_FILE} in the project's folder is read: move the code there"
@@ -171,7 +174,7 @@ def _files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
                 yield Path(parent, name)
         for folder in (Path(parent, name) for name in folders if follows_links):
             if folder.is_symlink() and not _overlap(folder.resolve(), directory):
-                yield from islice(_files(folder, follows_links=False), _MOST_LINKED)
+                yield from islice(_files(folder, follows_links=False), _MAX_LINKED_FILES)
 
 
 def _overlap(folder: Path, other: Path) -> bool:
@@ -194,7 +197,7 @@ def _is_searched(folder: Path) -> bool:
 
 def _text(file: Path) -> str:
     try:
-        if not file.is_file() or file.stat().st_size > _LARGEST:
+        if not file.is_file() or file.stat().st_size > _MAX_FILE_BYTES:
             return ""
         content = file.read_bytes()
         is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # from PowerShell
@@ -225,7 +228,7 @@ def imported_packages(file: Path) -> set[str]:
     return {name.partition(".")[0] for name in _imports(syntax_tree(file))}
 
 
-def _imported(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> set[Path]:
+def _imported_files(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> set[Path]:
     """The executed files, and those that they import directly or indirectly."""
     reached, new = set[Path](), trees.keys() & executed
     while new:
@@ -303,7 +306,7 @@ def _name(call: ast.Call) -> str:
     return str(values[0].value) if values and isinstance(values[0], ast.Constant) else ""
 
 
-def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[Unapplied]:
+def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[UnappliedResource]:
     """Yields the resources in a file that apply does not load. ``read`` lists the loaded files."""
     text = _text(file)
     if not _RESOURCE.search(text):
@@ -315,7 +318,7 @@ def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[Un
     try:
         documents = read_documents(text, str(file))
     except BadInput:
-        yield Unapplied(file, 0, "content", "", hint)
+        yield UnappliedResource(file, 0, "content", "", hint)
         return
     applied = {d.address: d.data for each in read for d in read_documents(_text(each), str(each))}
     for document in (each for each in documents if each.address):
@@ -323,8 +326,8 @@ def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[Un
         line = document.node.start_mark.line + 1
         # Without a name, it is reported even if another file defines it too.
         if is_misnamed:
-            yield Unapplied(file, line, document.address, "", hint)
+            yield UnappliedResource(file, line, document.address, "", hint)
         elif applied.get(document.address, document.data) != document.data:
-            yield Unapplied(file, line, document.address, "", _OTHER_VERSION)
+            yield UnappliedResource(file, line, document.address, "", _OTHER_VERSION)
         else:
-            yield Unapplied(file, line, kind, name, hint)
+            yield UnappliedResource(file, line, kind, name, hint)

@@ -8,7 +8,7 @@ from tondo.app.starter.service.draft.completions import completion_times
 from tondo.app.starter.service.draft.event_times import find_validity
 from tondo.app.starter.service.draft.horizons import duration_text
 from tondo.app.starter.service.draft.measures import numbers, take
-from tondo.app.starter.service.draft.related import Related
+from tondo.app.starter.service.draft.related import LinkedViews
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.trial_model import TrialModel
@@ -21,30 +21,31 @@ def column_assumptions(
     main: Table,
     inputs: Sequence[str],
     views: Sequence[History | Facts],
-    related: Related,
+    related: LinkedViews,
     screening: Screening,
 ) -> Iterator[str]:
     """Yields the assumptions about a model's input columns, each with a remedy."""
-    strongest = _strongest(main, inputs, related, screening)
+    strongest = _strongest_columns(main, inputs, related, screening)
     if inputs:
         label = screening.evidence.outcome.column.name
         names = [name for name in strongest if name in inputs]
         yield (
             f"The columns that requests supply are known before {label} "
-            f"is{_above_all(names)}. If not, remove the column from definitions.py."
+            f"is{_strongest_clause(names)}. If not, remove the column from definitions.py."
         )
     if tables := [*dict.fromkeys(_untimed_tables(views, screening))]:
         names = [name for name in strongest if name.rpartition(".")[0] in tables]
         yield (
-            f"The rows and values of {_joined(tables)} existed, unchanged, before each outcome"
-            f"{_above_all(names)}. If not, add the time at which each row was written, or leave "
+            f"The rows and values of {_join_names(tables)} existed, unchanged, before each outcome"
+            f"{_strongest_clause(names)}. If not, add the time at which each row was "
+            "written, or leave "
             "the table out of --data."
         )
     timed = {view.table.name: view for view in views if view.time and view.table.name != main.name}
-    yield from map(_final_values, timed.values())
+    yield from map(_final_values_assumption, timed.values())
 
 
-def _final_values(view: History | Facts) -> str:
+def _final_values_assumption(view: History | Facts) -> str:
     validity = find_validity(view.table, view.keys)
     ends = [] if validity else completion_times(view.table, view.time)
     later = f", and not written at {' or '.join(ends)}" if ends else ""
@@ -78,8 +79,8 @@ def label_assumption(
     )
 
 
-def _strongest(
-    main: Table, inputs: Sequence[str], related: Related, screening: Screening
+def _strongest_columns(
+    main: Table, inputs: Sequence[str], related: LinkedViews, screening: Screening
 ) -> list[str]:
     evidence = screening.evidence
     columns = {name: take(main.columns[name], evidence.rows) for name in inputs}
@@ -106,9 +107,9 @@ def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> I
                 yield table
 
 
-def _above_all(names: Sequence[str]) -> str:
-    return f"; the score rests most on {_joined(names)}" if names else ""
+def _strongest_clause(names: Sequence[str]) -> str:
+    return f"; the score rests most on {_join_names(names)}" if names else ""
 
 
-def _joined(names: Sequence[str]) -> str:
+def _join_names(names: Sequence[str]) -> str:
     return " and ".join(filter(None, [", ".join(names[:-1]), names[-1]]))

@@ -21,7 +21,7 @@ from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
 from tondo.app.starter.service.draft.horizons import Separation, named_horizon, separate
 from tondo.app.starter.service.draft.ids import as_key, is_category, is_named_id
 from tondo.app.starter.service.draft.inputs import drop_determining, usable_columns, without_totals
-from tondo.app.starter.service.draft.key_names import names_a_person, says_id
+from tondo.app.starter.service.draft.key_names import is_id_name, names_a_person
 from tondo.app.starter.service.draft.key_warnings import distant_subject_notes, reused_id_notes
 from tondo.app.starter.service.draft.leaks import Evidence
 from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
@@ -38,7 +38,7 @@ from tondo.app.starter.service.draft.mixed_rows import mixed_row_notes
 from tondo.app.starter.service.draft.omissions import explain_omissions
 from tondo.app.starter.service.draft.outcomes import Outcome, outcome_of
 from tondo.app.starter.service.draft.preparing import counted_values, unused_name, with_row_number
-from tondo.app.starter.service.draft.related import Related
+from tondo.app.starter.service.draft.related import LinkedViews
 from tondo.app.starter.service.draft.routes import Routes, find_routes
 from tondo.app.starter.service.draft.row_counts import join_notes
 from tondo.app.starter.service.draft.running_outcomes import without_running_outcomes
@@ -70,10 +70,10 @@ from tondo.app.starter.service.draft.unused import link_notes, unused_tables
 from tondo.app.starter.service.draft.views import Facts, History, usual_window
 
 _View = TypeVar("_View", History, Facts)
-_MOST_NUMBERS, _MOST_HISTORIES = 3, 3
+_MAX_NUMERIC_COLUMNS, _MAX_HISTORIES = 3, 3
 _MANY_VALUES = 20
 _FEW_IDS = 100
-_FEWEST_EVENTS = 2
+_MIN_EVENTS = 2
 """The minimum average number of events per entity for a history to be useful."""
 
 
@@ -150,7 +150,7 @@ def choose(
     if not time:
         times.require_certain(main, is_main=True)
     if ahead and not time:
-        raise _no_time_to_forecast(main)
+        raise _missing_time_error(main)
     screening = Screening(name, Evidence(outcome), guidance, routes.origins)
     for note in (*tenants.notes, *key_notes.values(), *reused_id_notes(tables, links)):
         screening.note(note)
@@ -191,7 +191,7 @@ def choose(
         columns = without_totals(main, columns, id_keys, routes, totals, screening)
         columns = without_running_outcomes(main, columns, time, id_keys, screening)
     candidate_routes = _with_possible_ids(routes, main, columns, ids)
-    related = Related(main, times, candidate_routes, screening, totals)
+    related = LinkedViews(main, times, candidate_routes, screening, totals)
     facts = related.facts
     if ahead:
         entity_keys = [series]
@@ -268,7 +268,7 @@ def choose(
     if not by:
         unnamed = [n for n in columns if (name, n) in candidate_routes.ids and n not in ids]
         subjects = [each for each in entity_keys if each != (SERIES,)]
-        keys_to_try = subjects or [(n,) for n in unnamed[:_MOST_HISTORIES]]
+        keys_to_try = subjects or [(n,) for n in unnamed[:_MAX_HISTORIES]]
         separation = separate(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
         split_notes += separation.notes
         if by := separation.by:
@@ -292,7 +292,7 @@ def choose(
         screening.left_out.pop(column, None)
     unused = unused_tables(tables, name, links, routes)
     if not (inputs or keys):
-        raise _nothing_to_learn(main, time, outcome, screening, unused)
+        raise _no_features_error(main, time, outcome, screening, unused)
     require_links(guidance, routes, unused)
     require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
     require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
@@ -357,7 +357,7 @@ def _with_possible_ids(
     repeated = [
         column.name
         for column in (as_key(main.columns[name]) for name in columns)
-        if column.is_key and _MANY_VALUES <= column.distinct <= column.known / _FEWEST_EVENTS
+        if column.is_key and _MANY_VALUES <= column.distinct <= column.known / _MIN_EVENTS
         if not is_calendar_part(column.name)
     ]
     if any(name in ids for name in repeated):
@@ -391,9 +391,9 @@ def _note_unplanned(
             why = "it seems to be part of the row's time"
         elif name in past:
             why += ", so only its past is used"
-        elif len(past) >= _MOST_NUMBERS and is_number(main.columns[name]):
+        elif len(past) >= _MAX_NUMERIC_COLUMNS and is_number(main.columns[name]):
             why += (
-                f", and init reads the past of only {_MOST_NUMBERS} columns; add more in "
+                f", and init reads the past of only {_MAX_NUMERIC_COLUMNS} columns; add more in "
                 "definitions.py"
             )
         hint = f". If it is known in advance, add --keep {name}"
@@ -409,14 +409,10 @@ def _entities(
 ) -> list[tuple[str, ...]]:
     """Returns the keys of entities, such as customers, that appear in several rows."""
     sizes = {name: count_groups(key_codes(main, ids[name])) for name in columns if name in ids}
-    recurring = [
-        n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _FEWEST_EVENTS
-    ]
-    keys = [
-        ids[name] for name in sorted(recurring, key=lambda name: -sizes[name])[:_MOST_HISTORIES]
-    ]
+    recurring = [n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _MIN_EVENTS]
+    keys = [ids[name] for name in sorted(recurring, key=lambda name: -sizes[name])[:_MAX_HISTORIES]]
     key = _with_tenants(subject.key if subject else (), ids)
-    if key and count_groups(key_codes(main, key)) <= main.rows / _FEWEST_EVENTS:
+    if key and count_groups(key_codes(main, key)) <= main.rows / _MIN_EVENTS:
         return list(dict.fromkeys([*keys, key]))
     return keys
 
@@ -426,7 +422,7 @@ def _own_histories(
 ) -> Iterator[History]:
     for key in keys:
         window = usual_window(main.columns[time], count_groups(key_codes(main, key)))
-        yield History(key, key, main, time, [window], quantities[:_MOST_NUMBERS])
+        yield History(key, key, main, time, [window], quantities[:_MAX_NUMERIC_COLUMNS])
 
 
 def _split(
@@ -485,14 +481,14 @@ def _inputs(
         if name not in ids or (is_category(column) and not is_hidden):
             yield name
         elif name not in keys:
-            is_doubtful = column.dtype == "int" and not says_id(name)
+            is_doubtful = column.dtype == "int" and not is_id_name(name)
             as_number = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
             screening.leave_out(main.name, name, f"it is an id{as_number}")
         elif not (is_split_key or names_a_person(name) or column.is_unique):
             screening.note(f"{name} is only used to look up features, and not as a category.")
 
 
-def _no_time_to_forecast(main: Table) -> BadInput:
+def _missing_time_error(main: Table) -> BadInput:
     for column in main.columns.values():
         if column.dtype == "time" and column.known < main.rows:
             return BadInput(
@@ -504,7 +500,7 @@ def _no_time_to_forecast(main: Table) -> BadInput:
     return BadInput(message, "Remove --ahead.")
 
 
-def _nothing_to_learn(
+def _no_features_error(
     main: Table, time: str, outcome: Outcome, screening: Screening, unused: Mapping[str, str]
 ) -> BadInput:
     reasons = [f"{n} is left out, because {screening.left_out[n]}." for n in screening.suspects]

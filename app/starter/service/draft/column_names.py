@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
-from tondo.features.reading.names import plain
+from tondo.features.reading.names import normalize_name
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
@@ -28,14 +28,16 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     matches = _matches(tables, spelling)
     if not matches:
         column_names = [name for table in tables for name in table.columns]
-        hint = did_you_mean(plain(spelling.rpartition(".")[2]), column_names, "columns")
+        hint = did_you_mean(normalize_name(spelling.rpartition(".")[2]), column_names, "columns")
         raise BadInput(f"column {spelling!r} not found", hint)
     if len(matches) > 1:
         is_spread = len({table.name for table, _ in matches}) > 1
         names = [f"{table.name}.{name}" if is_spread else name for table, name in matches]
         problem = "is in several tables" if is_spread else "matches several columns"
         choices = " or ".join(map(shlex.quote, names))
-        advice = _odd_file(tables, matches[0][0]) or _same_headers([t for t, _ in matches])
+        advice = _header_mismatch_hint(tables, matches[0][0]) or _same_headers_hint(
+            [t for t, _ in matches]
+        )
         raise BadInput(f"{spelling!r} {problem}", f"{advice}Write {option} {choices}.")
     table, name = matches[0]
     if name not in table.columns:
@@ -46,7 +48,7 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     return table, table.columns[name]
 
 
-def _same_headers(tables: Sequence[Table]) -> str:
+def _same_headers_hint(tables: Sequence[Table]) -> str:
     """Returns a hint on combining files with identical columns into one table, or ""."""
     if len({t.name for t in tables}) < 2 or len({frozenset(t.headers) for t in tables}) > 1:
         return ""
@@ -56,7 +58,7 @@ def _same_headers(tables: Sequence[Table]) -> str:
     )
 
 
-def _odd_file(tables: Sequence[Table], table: Table) -> str:
+def _header_mismatch_hint(tables: Sequence[Table], table: Table) -> str:
     """Returns a hint about a numbered file whose header differs from the rest, or ""."""
     series = [t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)]
     shapes = [set(each.headers) for each in series]
@@ -116,7 +118,7 @@ def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
 
 def _is_named(table: str, path: Path, spelling: str) -> bool:
     names = (table, path.name, path.name.partition(".")[0])
-    return _folded(spelling) in map(_folded, names)
+    return _normalize_name(spelling) in map(_normalize_name, names)
 
 
 _EXACT, _PLAIN, _FOLDED, _NO_UNIT = range(4)
@@ -127,15 +129,15 @@ def _distance(spelling: str, name: str, header: str) -> int | None:
     """Returns how loosely a spelling matches a column, or None for no match."""
     if spelling.strip() in (name, header):
         return _EXACT
-    if not _folded(spelling):
+    if not _normalize_name(spelling):
         return None
-    if plain(unicodedata.normalize("NFC", spelling)) == name:
+    if normalize_name(unicodedata.normalize("NFC", spelling)) == name:
         return _PLAIN
-    if _folded(spelling) == _folded(header):
+    if _normalize_name(spelling) == _normalize_name(header):
         return _FOLDED
-    return _NO_UNIT if _folded(spelling) == _folded(_UNIT.sub("", header)) else None
+    return _NO_UNIT if _normalize_name(spelling) == _normalize_name(_UNIT.sub("", header)) else None
 
 
-def _folded(name: str) -> str:
+def _normalize_name(name: str) -> str:
     """Normalizes a name to lowercase letters and digits without accents."""
     return "".join(filter(str.isalnum, unicodedata.normalize("NFKD", name).casefold()))

@@ -20,9 +20,9 @@ from tondo.app.starter.service.draft.time_columns import (
     are_years,
     as_times,
     date_order,
+    invalid_time_numbers,
     is_like_dates,
     numbers_as_times,
-    odd_numbers,
 )
 from tondo.app.starter.service.draft.unread_times import (
     UnreadTime,
@@ -31,13 +31,13 @@ from tondo.app.starter.service.draft.unread_times import (
     unrecognized_time,
 )
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.cells import replaced
+from tondo.features.reading.cells import replace_values
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import ORDERS, SERIAL, Format
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.natural import Inference, natural_type
+from tondo.features.reading.natural import TypeInference, natural_type
 
-_SMALL = 3_000
+_MIN_EPOCH_SECONDS = 3_000
 """Numbers below this are years, months or days, and not seconds since 1970."""
 IsNamed = Callable[[RawColumn], bool]
 """Whether an option names a column."""
@@ -82,7 +82,7 @@ def table_types(
     for raw in columns:
         # For short times, the other readings are tried below.
         is_required = is_time(raw) and raw.name not in short
-        finding = _finding(raw, format, values.get(raw.name), is_required, is_outcome(raw))
+        finding = _infer_type(raw, format, values.get(raw.name), is_required, is_outcome(raw))
         if finding.dtype in ("int", "float") and not is_outcome(raw):
             times = _as_times(raw, format, finding, is_required=is_required)
             if times is None and is_time(raw):
@@ -136,15 +136,15 @@ def _context(raw: RawColumn, format: Format) -> Column:
     return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
 
 
-def _finding(
+def _infer_type(
     raw: RawColumn, format: Format, values: Values | None, is_time: bool, is_outcome: bool
 ) -> Finding:
     """Infers one type for a column that may be text in one file and typed in another."""
     if raw.problem:
         return Finding(None, raw.problem)
-    typed = [_of_typed(raw, part) for part in raw.typed]
+    typed = [_infer_from_typed(raw, part) for part in raw.typed]
     if values is not None:
-        typed.insert(0, _of_text(raw, _context(raw, format), values, is_time, is_outcome))
+        typed.insert(0, _infer_from_text(raw, _context(raw, format), values, is_time, is_outcome))
     if not typed:
         return Finding(None, NO_VALUES)
     types = {finding.dtype for finding in typed}
@@ -155,7 +155,7 @@ def _finding(
     return typed[0]
 
 
-def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
+def _infer_from_typed(raw: RawColumn, values: pa.Array) -> Finding:
     dtype, why = natural_type(values.type)
     if dtype and dtype.startswith("map"):
         return Finding(None, "init does not support maps. Give each key its own column.")
@@ -172,7 +172,7 @@ def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
     return Finding(dtype, "" if dtype else why)
 
 
-def _of_text(
+def _infer_from_text(
     raw: RawColumn, column: Column, values: Values, is_time: bool, is_outcome: bool
 ) -> Finding:
     if not len(values.texts):
@@ -185,7 +185,8 @@ def _of_text(
     if finding is not None and finding.dtype != "str":
         if is_outcome and pc.equal(raw.texts(), "None").true_count:
             finding.notes.append(
-                f"Check: {raw.name} has 'None' ({raw.place_of('None')}), which is read as unknown. "
+                f"Check: {raw.name} has 'None' ({raw.location_of('None')}), which is read "
+                "as unknown. "
                 "If it means zero, write 0."
             )
         return finding
@@ -195,14 +196,14 @@ def _of_text(
         return Finding("bool")
     labels = as_labels(raw, is_outcome=is_outcome)
     if labels.read_as and not raw.is_text:
-        dtype = _plain_type(column, replaced(raw.texts(), labels.read_as))
+        dtype = _plain_type(column, replace_values(raw.texts(), labels.read_as))
         labels.dtype = dtype if dtype in ("bool", "int") else "str"
     labels.notes += finding.notes if finding and labels.dtype == "str" else []
     return labels
 
 
 def _plain_type(column: Column, texts: pa.Array) -> str | None:
-    inference = Inference()
+    inference = TypeInference()
     inference.see(column, texts.unique())
     return natural_type(inference.type)[0]
 
@@ -214,7 +215,7 @@ def _as_times(
     if finding.unit or finding.dtype is None:
         return None
     column = _context(raw, format)
-    parts = [replaced(raw.texts(), finding.read_as)] if raw.parts else []
+    parts = [replace_values(raw.texts(), finding.read_as)] if raw.parts else []
     numbers = pa.concat_arrays(
         [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]
     )
@@ -225,7 +226,7 @@ def _as_times(
         times = _times_with_gaps(raw, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
         hint = "If they count from 1970, specify their unit with --times s, ms, us or ns."
-        if pc.max(numbers).as_py() < _SMALL:
+        if pc.max(numbers).as_py() < _MIN_EPOCH_SECONDS:
             hint = (
                 "Pass a date column, or a four-digit year and its other parts, as in "
                 "--time year,month. To continue without a time, use --time none."
@@ -245,7 +246,7 @@ def _times_with_gaps(
     is_placeholder = are_placeholders(numbers)
     if not len(real := numbers.filter(pc.invert(is_placeholder)).drop_null()):
         return None
-    is_mistake = pc.is_in(numbers, odd_numbers(real))
+    is_mistake = pc.is_in(numbers, invalid_time_numbers(real))
     is_odd = pc.or_(is_placeholder, is_mistake)
     if not is_odd.true_count or is_mistake.true_count > RARE * len(numbers):
         return None

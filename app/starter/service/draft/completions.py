@@ -18,7 +18,7 @@ from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
 _PLANNED = re.compile(r"(^|_)(due|eta)(_|$)|expir|planned|sched|expect|estimat|promis|deadline")
-_FEW, _STANDARD_ERRORS = 0.05, 3
+_MAX_EARLY_FRACTION, _STANDARD_ERRORS = 0.05, 3
 
 
 def completion_times(table: Table, time: str) -> list[str]:
@@ -27,7 +27,7 @@ def completion_times(table: Table, time: str) -> list[str]:
     for name, column in table.columns.items():
         if column.dtype == "time" and not _PLANNED.search(name):
             delays = numbers(column) - starts
-            if (delays > 0).any() and (delays <= -DAY).sum() <= _FEW * column.known:
+            if (delays > 0).any() and (delays <= -DAY).sum() <= _MAX_EARLY_FRACTION * column.known:
                 names.append(name)
     return names
 

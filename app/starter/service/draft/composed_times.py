@@ -35,9 +35,9 @@ _EVENT = re.compile(
     r"|sold|sales?|order|purchase|transaction|invoice|booking|arrival|visit|event|report(ing)?"
     r"|obs(ervation)?|survey|period|fiscal"
 )
-_FEWEST_TIMES = 3
+_MIN_TIMES = 3
 """Training, validation and test each need at least one distinct time."""
-_FEWEST_YEARS, _MOST_KEYS = 10, 8
+_MIN_YEARS, _MAX_KEYS = 10, 8
 
 
 def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tuple[Table, str]:
@@ -64,12 +64,12 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
             f"many rows of {table.name} have no valid time in {parts}, such as where {example}",
             "Write years with four digits and months as 1 to 12 or by name, or use other columns.",
         )
-    if is_main and parts.values.distinct < _FEWEST_TIMES:
+    if is_main and parts.values.distinct < _MIN_TIMES:
         raise BadInput(
-            f"{table.name} has fewer than {_FEWEST_TIMES} different times in {parts}",
+            f"{table.name} has fewer than {_MIN_TIMES} different times in {parts}",
             "Training, validation and test each need their own. Add rows, or use --time none.",
         )
-    return _add(table, parts)
+    return _add_event_time(table, parts)
 
 
 def with_main_time(
@@ -90,15 +90,17 @@ def with_main_time(
         return table, time
     for parts in candidates:
         if _is_certain(table, parts):
-            return _add(table, parts, "If that is not when a row happened, add --time none.")
+            return _add_event_time(
+                table, parts, "If that is not when a row happened, add --time none."
+            )
     if not candidates:
         return table, ""
     parts = candidates[0]
     doubt = f"{table.name} may have the time of its rows in {parts}"
-    if parts.values.distinct < _FEWEST_TIMES:
+    if parts.values.distinct < _MIN_TIMES:
         note = f"Check: {doubt}, but too few times to test on the newest. The score is for these."
     elif guidance.confirms(f"{doubt}. Is that when a row happened?"):
-        return _add(table, parts)
+        return _add_event_time(table, parts)
     elif is_forecast:
         raise BadInput(f"{doubt}, and --ahead needs a time", f"If so, add {parts.option()}.")
     else:
@@ -115,7 +117,7 @@ def with_linked_time(table: Table) -> Table:
     for parts in candidates:
         if _is_certain(table, parts):
             hint = f"If that is not when a row happened, add --time {table.name}=none."
-            return _add(table, parts, hint)[0]
+            return _add_event_time(table, parts, hint)[0]
     notes = [
         f"Check: if {table.name} has the time of its rows in {parts}, add "
         f"{parts.option(table.name)}, so that later rows do not count."
@@ -124,7 +126,7 @@ def with_linked_time(table: Table) -> Table:
     return replace(table, notes=[*table.notes, *notes])
 
 
-def _add(table: Table, parts: TimeParts, hint: str = "") -> tuple[Table, str]:
+def _add_event_time(table: Table, parts: TimeParts, hint: str = "") -> tuple[Table, str]:
     name = unused_name("event_time", {*table.columns, *table.left_out})
     notes = [f"The time of {table.name} is taken from {parts}. {hint}"] if hint else []
     notes += other_calendar_notes(table, parts)
@@ -149,12 +151,12 @@ def _is_certain(table: Table, parts: TimeParts) -> bool:
     A year alone may be a car's model year, unless the same entities are measured every year.
     """
     times = parts.values
-    is_usable = times.distinct >= _FEWEST_TIMES and times.times.max() <= SystemClock().now()
+    is_usable = times.distinct >= _MIN_TIMES and times.times.max() <= SystemClock().now()
     if not (is_usable and table.is_complete and _EVENT.fullmatch(parts.topic)):
         return False
     year, *others = parts.columns.values()
     # A single imputed mean does not imply decimal years, and a "time" of 1987.3 may be seconds.
-    has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _FEWEST_TIMES and (
+    has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _MIN_TIMES and (
         "year" in parts.columns or year != "time"
     )
     return bool(others or parts.topic or has_fractions) or _is_panel(table, year)
@@ -165,9 +167,9 @@ def _is_panel(table: Table, year: str) -> bool:
     years = table.columns[year]
     if years.is_unique:
         steps = np.diff(np.sort(numbers(years)))
-        return table.rows >= _FEWEST_YEARS and bool((steps == steps.min()).mean() > 0.9)
+        return table.rows >= _MIN_YEARS and bool((steps == steps.min()).mean() > 0.9)
     names = [n for n, c in table.columns.items() if c.is_key and n != year and c.distinct > 1]
-    names = [n for n in names if table.columns[n].distinct <= table.rows / 2][:_MOST_KEYS]
+    names = [n for n in names if table.columns[n].distinct <= table.rows / 2][:_MAX_KEYS]
     for key in (*itertools.combinations(names, 1), *itertools.combinations(names, 2)):
         is_full = table.rows >= 0.6 * years.distinct * count_groups(key_codes(table, key))
         if is_full and count_groups(key_codes(table, [*key, year])) >= 0.98 * table.rows:

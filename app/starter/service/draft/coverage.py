@@ -22,9 +22,9 @@ from tondo.features.reading.file_ranges import differ_in_scale
 from tondo.features.reading.value_changes import abrupt_change
 from tondo.training.package.arrays import Floats
 
-_NOTABLE = 0.03
+_MIN_GAP_FRACTION = 0.03
 """The minimum fraction of rows, or of the time range, for a gap to be reported."""
-_IMPROBABLE = 1e-9
+_MAX_P_VALUE = 1e-9
 _SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
 
 
@@ -34,7 +34,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
     if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
         return
     predictions = real_times(predictions)
-    yield from _hole_notes(main, time, predictions)
+    yield from _gap_notes(main, time, predictions)
     ids = [*choices.categories, *(name for view in choices.views for name in view.columns)]
     past = [n for each in choices.histories if each.table.name == main.name for n in each.numbers]
     yield from _column_notes(main, time, [choices.outcome.column.name, *choices.inputs, *past], ids)
@@ -48,13 +48,13 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
                     "its export is incomplete, their features are wrongly empty."
                 )
         else:
-            yield from _hole_notes(table, view.time, predictions)
+            yield from _gap_notes(table, view.time, predictions)
             if table.name != main.name:
                 names = [*view.numbers, *view.categories]
                 yield from _column_notes(table, view.time, names, [*view.keys])
 
 
-def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
+def _gap_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
     """Warns if a table starts late, ends early or has an unusually long gap."""
     times = np.unique(real_times(table.columns[time].times))
     if len(times) < 2:
@@ -64,14 +64,14 @@ def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
     # Nights and weekends recur, so they are among the usual gaps.
     typical_gap = np.sort(gaps)[max(len(gaps) // 2, len(gaps) - 6)]
     is_regular = typical_gap < 1.2 * gaps.min()
-    min_gap = max((1.5 if is_regular else 4) * typical_gap, _NOTABLE * (end - start))
+    min_gap = max((1.5 if is_regular else 4) * typical_gap, _MIN_GAP_FRACTION * (end - start))
     holes = []
-    if times[0] - start > min_gap and (predictions < times[0]).mean() > _NOTABLE:
+    if times[0] - start > min_gap and (predictions < times[0]).mean() > _MIN_GAP_FRACTION:
         holes.append(f"before {_date(times[0])}")
     overlaps = np.minimum(times[1:], end) - np.maximum(times[:-1], start)
     for index in np.flatnonzero(overlaps > min_gap)[:3]:
         holes.append(f"between {_date(times[index])} and {_date(times[index + 1])}")
-    if end - times[-1] > min_gap and (predictions > times[-1]).mean() > _NOTABLE:
+    if end - times[-1] > min_gap and (predictions > times[-1]).mean() > _MIN_GAP_FRACTION:
         holes.append(f"after {_date(times[-1])}")
     if holes:
         yield (
@@ -128,7 +128,7 @@ def _longest_run(times: Floats, is_missing: Mask) -> str:
         return ""
     runs = np.searchsorted(present_times, missing)
     run = missing[runs == np.bincount(runs).argmax()]
-    if len(run) < _NOTABLE * len(times) or is_missing.mean() ** len(run) > _IMPROBABLE:
+    if len(run) < _MIN_GAP_FRACTION * len(times) or is_missing.mean() ** len(run) > _MAX_P_VALUE:
         return ""
     return f"from {_date(run.min())} to {_date(run.max())}"
 

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding
-from tondo.app.starter.service.draft.key_names import may_say_id
+from tondo.app.starter.service.draft.key_names import may_be_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.names import is_named_like_an_id
 
@@ -57,8 +57,8 @@ def _variant_notes(
         first, second = texts.filter(pc.equal(normalized, shared[0]))[:2].to_pylist()
         more = f", as do {len(shared) - 1:,} more such pairs" if len(shared) > 1 else ""
         yield (
-            f"Check: {raw.place_of(second)}: {raw.name} has {second!r} besides {first!r} "
-            f"({raw.place_of(first)}). They remain distinct{more}. If they are the same value, "
+            f"Check: {raw.location_of(second)}: {raw.name} has {second!r} besides {first!r} "
+            f"({raw.location_of(first)}). They remain distinct{more}. If they are the same value, "
             "correct the file and run init again."
         )
 
@@ -81,7 +81,7 @@ def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
 def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
     """Warns about id columns that contain a few non-integer values."""
     for name, values in zip(rows.column_names, rows.columns, strict=True):
-        if pa.types.is_floating(values.type) and may_say_id(name):
+        if pa.types.is_floating(values.type) and may_be_id_name(name):
             floats = values.to_numpy()
             fractions = np.flatnonzero(np.floor(floats) < floats)
             if 0 < len(fractions) <= (1 - MOSTLY) * (len(values) - values.null_count):

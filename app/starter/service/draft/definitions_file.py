@@ -27,13 +27,13 @@ _UNITS = (
     ("seconds", SECOND),
     ("milliseconds", MILLISECOND),
 )
-_TO_PREDICT = "  # what the model predicts"
+_LABEL_COMMENT = "  # what the model predicts"
 _PLUS_MARGIN = " + DST_MARGIN"
 _MARGIN_DEFINITION = f"""\
 # When the clocks change, a day has 23 or 25 hours. With this margin and hourly hops, lags and
 # windows cover the same number of dates all year.
 DST_MARGIN = f.hours({MARGIN // HOUR})"""
-_IMPORTED = ("f", "datetime", "str", "int", "float", "bool", "list", "dict")
+_RESERVED_NAMES = ("f", "datetime", "str", "int", "float", "bool", "list", "dict")
 Feature = tuple[str, str]
 """The name of a feature, and its expression as Python source."""
 
@@ -46,7 +46,7 @@ class DefinitionsFile:
 
     def __init__(self, choices: Choices, name: str) -> None:
         self._choices = choices
-        self._taken = {*keyword.kwlist, *_IMPORTED, f"this_{name}", f"{name}_inputs"}
+        self._taken = {*keyword.kwlist, *_RESERVED_NAMES, f"this_{name}", f"{name}_inputs"}
         self._sources = {table: self._new_name(table) for table in choices.sources()}
         self._taken |= set(self._sources)
         self._entities: dict[tuple[str, str], str] = {}
@@ -85,7 +85,7 @@ class DefinitionsFile:
             text = f"key=({', '.join(keys)}), type=({', '.join(types)})"
         else:
             text = f"key={keys[0]}" + ("" if types == ["str"] else f", type={types[0]}")
-        topic = _topic(view.keys, view.table)
+        topic = _entity_name(view.keys, view.table)
         if (text, topic) not in self._entities:
             self._entities[text, topic] = self._new_name(topic, f"{topic}_entity")
         return self._entities[text, topic]
@@ -97,7 +97,7 @@ class DefinitionsFile:
         is_main = table.name == self._choices.main.name
         label = self._choices.outcome.column.name if is_main else ""
         schema = [
-            f"{literal(name)}: {python_type(dtype)},{_TO_PREDICT if name == label else ''}"
+            f"{literal(name)}: {python_type(dtype)},{_LABEL_COMMENT if name == label else ''}"
             for name, dtype in table.schema().items()
         ]
         body = "".join(f"    {line},\n" for line in lines)
@@ -125,9 +125,9 @@ class DefinitionsFile:
         head = f"    entity={self._entity(view)},\n    source={self._sources[view.table.name]},\n"
         if has_daily_windows and isinstance(view, History):
             head += f"    hop={_span(min(HOUR, default_hop(min(view.windows))))},\n"
-        text = f"{head}    features={{\n{_pairs(features)}    }},\n"
+        text = f"{head}    features={{\n{_format_entries(features)}    }},\n"
         if text not in self._views:
-            topic = _topic(view.keys, view.table)
+            topic = _entity_name(view.keys, view.table)
             candidates = [f"{topic}_facts"] if isinstance(view, Facts) else []
             self._views[text] = self._new_name(*candidates, f"{topic}_{view.table.name}")
         return self._views[text]
@@ -143,7 +143,7 @@ class DefinitionsFile:
             role = name
             if uses[name] > 1:
                 kind = "facts" if isinstance(view, Facts) else view.table.name
-                role = self._new_name(f"{_topic(view.columns, self._choices.main)}_{kind}")
+                role = self._new_name(f"{_entity_name(view.columns, self._choices.main)}_{kind}")
             key = ", ".join(f"{literal(key)}: {literal(column)}" for key, column in pairs)
             arguments = f'"{role}", key={{{key}}}'
             if len(f"{name}.as_({arguments}),") > WIDTH:
@@ -151,7 +151,7 @@ class DefinitionsFile:
             yield f"{name}.as_({arguments})"
 
 
-def _topic(keys: Sequence[str], table: Table) -> str:
+def _entity_name(keys: Sequence[str], table: Table) -> str:
     """The entity name for these keys: ``customer`` for ``customer_id`` or ``customers.id``."""
     return "_".join(word(subject(key) or row_name(table.name)) for key in keys)
 
@@ -163,10 +163,10 @@ def count_name(history: History) -> str:
 
 def _period(history: History, margin: str = "") -> tuple[str, str]:
     """Returns the feature name suffix and the ``.over()`` call for a history's window."""
-    return _over(history.windows[0], margin) if history.windows else ("", "")
+    return _window_parts(history.windows[0], margin) if history.windows else ("", "")
 
 
-def _over(window: int, margin: str) -> tuple[str, str]:
+def _window_parts(window: int, margin: str) -> tuple[str, str]:
     return f"_{duration(window).replace(' ', '')}", f".over({_span(window)}{margin})"
 
 
@@ -190,7 +190,7 @@ def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[
     ``is_own`` means that each entity is predicted once. Otherwise, an all-time count would mostly
     reflect how late a row occurs in the data.
     """
-    for length, over in (_over(window, margin) for window in history.windows):
+    for length, over in (_window_parts(window, margin) for window in history.windows):
         yield f"count{length}", f"f.count(){over}"
     if is_own or not history.windows:
         yield "count", "f.count()"
@@ -267,7 +267,7 @@ def _request(choices: Choices, name: str) -> str:
     request = f"{{\n{fields}    }}" if fields else "{}"
     return (
         f'this_{name} = f.RequestView(\n    "this_{name}",\n    request={request},\n'
-        f"    features={{\n{_pairs(features)}    }},\n)"
+        f"    features={{\n{_format_entries(features)}    }},\n)"
     )
 
 
@@ -302,7 +302,7 @@ def _value(name: str, categories: Sequence[str]) -> str:
     return f"{_column(name)}.cast(str)" if name in categories else _column(name)
 
 
-def _pairs(features: Iterable[Feature]) -> str:
+def _format_entries(features: Iterable[Feature]) -> str:
     """Formats features as dict entries, numbering any duplicate names."""
     expressions: dict[str, str] = {}
     for name, expression in features:

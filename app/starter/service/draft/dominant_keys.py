@@ -14,8 +14,8 @@ from tondo.app.starter.service.draft.tables import Column
 _PLACEHOLDER = (
     r"(?i)^\s*(?:-1|-9+|null|none|nan|#?n/a|\\N|unknown|undefined|guest|anonymous|[-?])\s*$"
 )
-_FEWEST_VALUES, _FEWEST_ROWS, _MOST_PLACEHOLDERS = 5, 20, 3
-_LEAP, _LARGE_SHARE = 5, 0.25
+_MIN_VALUES, _MIN_ROWS, _MAX_PLACEHOLDERS = 5, 20, 3
+_DOMINANCE_RATIO, _DOMINANT_FRACTION = 5, 0.25
 
 
 def dominant_key_notes(choices: Choices) -> Iterator[str]:
@@ -36,15 +36,17 @@ def dominant_key_notes(choices: Choices) -> Iterator[str]:
 
 def _suspicious_values(column: Column) -> dict[object, int]:
     """Returns row counts for values that dominate or look like placeholders."""
-    if not column.is_key or column.distinct < _FEWEST_VALUES:
+    if not column.is_key or column.distinct < _MIN_VALUES:
         return {}
     values, rows = column.values.drop_null().value_counts().flatten()
     order = np.argsort(-np.asarray(rows), kind="stable")
     values, counts = values.take(order), np.asarray(rows)[order]
     is_named = np.asarray(pc.match_substring_regex(values.cast(pa.string()), _PLACEHOLDER))
-    is_dominant = counts >= max(_LARGE_SHARE * column.known, _LEAP * float(np.median(counts)))
+    is_dominant = counts >= max(
+        _DOMINANT_FRACTION * column.known, _DOMINANCE_RATIO * float(np.median(counts))
+    )
     # Popularity falls off gradually, whereas a placeholder is far more common than the next value.
-    for rank in range(1, min(_MOST_PLACEHOLDERS, len(counts) // _FEWEST_VALUES) + 1):
-        is_dominant[:rank] |= counts[rank - 1] >= _LEAP * counts[rank]
-    is_suspicious = (is_dominant & (counts >= _FEWEST_ROWS)) | (is_named & (counts > 1))
+    for rank in range(1, min(_MAX_PLACEHOLDERS, len(counts) // _MIN_VALUES) + 1):
+        is_dominant[:rank] |= counts[rank - 1] >= _DOMINANCE_RATIO * counts[rank]
+    is_suspicious = (is_dominant & (counts >= _MIN_ROWS)) | (is_named & (counts > 1))
     return {values[int(n)].as_py(): int(counts[n]) for n in np.flatnonzero(is_suspicious)}

@@ -14,13 +14,19 @@ from tondo.app.starter.service.draft.findings import NO_VALUES
 from tondo.app.starter.service.draft.guidance import Guidance
 from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
 from tondo.app.starter.service.draft.key_names import is_own_key, names_a_row_number
-from tondo.app.starter.service.draft.measures import Ints, combined, count_groups, count_pairs, take
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    combine_codes,
+    count_groups,
+    count_pairs,
+    take,
+)
 from tondo.app.starter.service.draft.steps import DropDuplicates
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.reading.names import is_named_like_an_id
 
-_FEW, _NEARLY_ALL = 0.1, 0.98
-_ENOUGH_ROWS = 20
+_MAX_DUPLICATE_FRACTION, _NEARLY_ALL = 0.1, 0.98
+_MIN_ROWS = 20
 
 
 def without_duplicates(table: Table, guidance: Guidance) -> Table:
@@ -36,7 +42,7 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
         return table
     rows = FileRows(table)
     codes = rows.codes(names)
-    if count_groups(combined(codes, rows.files)) == table.rows:
+    if count_groups(combine_codes(codes, rows.files)) == table.rows:
         return table
     unique_rows = np.sort(np.unique(codes, return_index=True)[1])
     count = table.rows - len(unique_rows)
@@ -56,7 +62,7 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
             return table.with_note(_equal_rows_note(table, names, count))
         if table.is_complete:
-            drops = guidance.decides(f"{summary}. Should each count only once?")
+            drops = guidance.ask_yes_no(f"{summary}. Should each count only once?")
     if drops is False:
         return table
     option = f"--duplicates {table.name}"
@@ -69,7 +75,7 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     note = (
         f"{summary}, even with the same {proof}. Each counts once; to count all, add {option}=keep."
     )
-    return _keeping(rows, unique_rows, names).with_note(
+    return _drop_duplicates(rows, unique_rows, names).with_note(
         f"{summary}. Each counts once." if drops else note
     )
 
@@ -94,28 +100,28 @@ def _identifies(column: Column, table: Table) -> bool:
         return False
     if is_named_id(column) and is_own_key(column.name, table.name):
         return True
-    if rows < _ENOUGH_ROWS:
+    if rows < _MIN_ROWS:
         return False
     # If most keys repeat, the rows may be the equal installments of loans.
-    is_rare = table.rows - rows <= _FEW * table.rows
+    is_rare = table.rows - rows <= _MAX_DUPLICATE_FRACTION * table.rows
     return column.dtype == "time" or (is_rare and is_row_id(column))
 
 
 def _are_coincidences(rows: FileRows, names: Sequence[str]) -> bool:
     """Checks whether chance explains the duplicates, judging by near-duplicates."""
     codes = [rows.codes([name]) for name in names]
-    before = list(accumulate(codes, combined, initial=rows.codes([])))
+    before = list(accumulate(codes, combine_codes, initial=rows.codes([])))
     equal, expected, after = count_pairs(before.pop()), 0.0, rows.codes([])
     for name, column_codes in zip(reversed(names), reversed(codes), strict=True):
         if (chance := rows.chance([name])) < _NEARLY_ALL:
-            near_misses = count_pairs(combined(before[-1], after)) - equal
+            near_misses = count_pairs(combine_codes(before[-1], after)) - equal
             expected = max(expected, near_misses * chance / (1 - chance))
         before.pop()
-        after = combined(after, column_codes)
+        after = combine_codes(after, column_codes)
     return equal <= 1.1 * expected + 4 * math.sqrt(expected)
 
 
-def _keeping(rows: FileRows, unique_rows: Ints, names: Sequence[str]) -> Table:
+def _drop_duplicates(rows: FileRows, unique_rows: Ints, names: Sequence[str]) -> Table:
     table = rows.table
     return replace(
         rows.subset(unique_rows),

@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR, MINUTE
 
 _PERIODS = {"minute": MINUTE, "hour": HOUR, "day": DAY, "week": 7 * DAY}
-_NOTICEABLE, _CHANCE = 0.02, 30
+_MIN_EXPLAINED, _CHANCE = 0.02, 30
 """The explained variance must exceed the first value plus the second divided by the rows."""
 
 
@@ -25,7 +25,7 @@ def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence:
         rows = np.where(counts > 0, past.latest(end), -1)
         return max(map(evidence.explained, [counts, *(numbers(take(c, rows)) for c in columns)]))
 
-    limit = _NOTICEABLE + _CHANCE / len(evidence.rows)
+    limit = _MIN_EXPLAINED + _CHANCE / len(evidence.rows)
     for period, length in _PERIODS.items():
         if (recent := explained(-length, 0)) <= limit:
             continue

@@ -11,9 +11,9 @@ import numpy as np
 from tondo.app.starter.service.draft.measures import Ints, key_codes, numbers
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import Column, Table
-from tondo.training.leaks import TOO_GOOD, explained
+from tondo.training.leaks import LEAK_THRESHOLD, explained_variance
 
-_FEWEST_ROWS, _MOST_ROWS = 30, 50_000
+_MIN_ROWS, _MAX_ROWS = 30, 50_000
 
 
 class EndRows:
@@ -27,7 +27,7 @@ class EndRows:
         times = numbers(table.columns[time]) if time else np.zeros(table.rows)
         rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
         rows = rows[np.bincount(codes[rows])[codes[rows]] > 1]
-        rows = rows[np.lexsort((times[rows], codes[rows]))][:_MOST_ROWS]
+        rows = rows[np.lexsort((times[rows], codes[rows]))][:_MAX_ROWS]
         if outcome.answer == "value":  # ranks, so that a few large values do not dominate
             outcomes = np.searchsorted(np.sort(outcomes[rows, 0]), outcomes).astype(np.float64)
         is_last, is_first = (
@@ -43,10 +43,10 @@ class EndRows:
     def reason(self, column: Column) -> str:
         """Returns the reason why a column seems to copy one row's outcome, or ""."""
         for name, (ends, others) in self._ends.items():
-            if self._evidence(ends) < _FEWEST_ROWS:
+            if self._evidence(ends) < _MIN_ROWS:
                 continue
-            share = self._explained(column, ends)
-            if share > TOO_GOOD and self._explained(column, others) < share - 0.1:
+            share = self._explained_variance(column, ends)
+            if share > LEAK_THRESHOLD and self._explained_variance(column, others) < share - 0.1:
                 label = self._outcome.column.name
                 return f"it gives away {label} of the {name} row with the same {self._key}"
         return ""
@@ -55,9 +55,9 @@ class EndRows:
         """Warns if a column predicts each entity's last row far better than earlier rows."""
         last, earlier = self._ends["last"]
         rows = min(self._evidence(last), self._evidence(earlier))
-        if rows < _FEWEST_ROWS:
+        if rows < _MIN_ROWS:
             return ""
-        new, old = self._explained(column, last), self._explained(column, earlier)
+        new, old = self._explained_variance(column, last), self._explained_variance(column, earlier)
         if new < max(2 * old, old + 0.05 + 3 / np.sqrt(rows)):
             return ""
         return (
@@ -66,8 +66,8 @@ class EndRows:
             "score is too high: remove it from definitions.py."
         )
 
-    def _explained(self, column: Column, rows: Ints) -> float:
-        return explained(numbers(column)[rows], self._outcomes[rows])
+    def _explained_variance(self, column: Column, rows: Ints) -> float:
+        return explained_variance(numbers(column)[rows], self._outcomes[rows])
 
     def _evidence(self, rows: Ints) -> int:
         """Returns the effective sample size, which is lower for imbalanced outcomes."""

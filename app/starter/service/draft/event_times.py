@@ -19,7 +19,7 @@ from tondo.app.starter.service.draft.measures import (
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY
 
-_NEAR = 60 * DAY
+_MAX_EVENT_SPREAD = 60 * DAY
 """The maximum spread of one event's times. Older times, like signup, describe the entity."""
 _NEARLY_ALL = 0.98
 _SAMPLE = 20_000
@@ -53,7 +53,7 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
     times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
     times = [c for c in times if not any(is_period_of(c, other) for other in times)]
     medians = {column.name: float(np.median(column.times)) for column in times}
-    recent = [name for name in medians if max(medians.values()) - medians[name] < _NEAR]
+    recent = [name for name in medians if max(medians.values()) - medians[name] < _MAX_EVENT_SPREAD]
     return min(recent, key=lambda name: medians[name], default="")
 
 
@@ -100,7 +100,7 @@ def is_end_of_validity(name: str) -> bool:
     return bool(_VALIDITY.search(name) and _END.search(name))
 
 
-def often_later(name: str, time: str) -> str:
+def late_time_reason(name: str, time: str) -> str:
     """Returns the reason for omitting a time column that often follows the event time."""
     hint = ". If its years have two digits, write all four" if _BIRTH.search(name) else ""
     return f"it is often later than {time}{hint}"
@@ -145,12 +145,12 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
         is_chain = len(gaps) > 0 and (np.abs(gaps) <= DAY).mean() > 0.8 and (gaps >= 0).mean() > 0.9
         is_lasting = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
         if is_named or (is_chain and is_lasting):
-            revealing = [end.name, *_revealing(table, start, end)]
+            revealing = [end.name, *_end_indicators(table, start, end)]
             return Validity(start.name, end.name, revealing)
     return None
 
 
-def _revealing(table: Table, start: Column, end: Column) -> list[str]:
+def _end_indicators(table: Table, start: Column, end: Column) -> list[str]:
     """Returns the columns that reveal a period's end, such as ``is_current``."""
     ends = numbers(end)
     is_open = np.isnan(ends) | (ends > start.times.max() + 20 * 365 * DAY)

@@ -18,7 +18,7 @@ from tondo.features.durations import DAY
 from tondo.features.reading.column import Column
 from tondo.features.reading.spelled_dates import month_number
 
-_WIDER = 3
+_MAX_SPAN_RATIO = 3
 """How many times longer one period must be than another to be suspicious."""
 Times = np.ndarray[tuple[int], np.dtype[np.int64]]
 
@@ -47,7 +47,7 @@ def date_order_notes(
     for dates in (dates for dates in files if dates.path not in settled):
         peers = [each for each in files if each.column == dates.column and each.path in settled]
         spans = [int(np.ptp(each.by_order[order])) for each in peers if order in each.by_order]
-        if doubt := _doubt(dates, order, max(spans, default=None)):
+        if doubt := _order_conflict(dates, order, max(spans, default=None)):
             problem = f"{dates.path.name}: {dates.column} {doubt}"
             remedy = "Write that file's dates like 2025-01-31"
             if not is_named:
@@ -73,7 +73,7 @@ def _by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]:
             yield _FileDates(path, raw.name, by_order)
 
 
-def _doubt(dates: _FileDates, order: str, usual_span: int | None) -> str:
+def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> str:
     """Returns the reason why another date order fits better, or "".
 
     ``usual_span`` is the longest period that another file covers.
@@ -83,7 +83,7 @@ def _doubt(dates: _FileDates, order: str, usual_span: int | None) -> str:
         return f"seems to be {next(iter(others))}, but other files are {order}"
     ours = dates.by_order[order]
     for other, times in others.items():
-        is_spread = usual_span is not None and np.ptp(ours) > _WIDER * max(
+        is_spread = usual_span is not None and np.ptp(ours) > _MAX_SPAN_RATIO * max(
             usual_span, int(np.ptp(times)), DAY
         )
         if _fits_name(dates, other):
@@ -106,14 +106,14 @@ def _period(times: Times) -> str:
 
 def _fits_name(dates: _FileDates, order: str) -> bool:
     """Checks whether most dates fall in the month given in the file name."""
-    month = _month_in(dates.path.name) or _month_in("/".join(dates.path.parts[-3:]))
+    month = _parse_month(dates.path.name) or _parse_month("/".join(dates.path.parts[-3:]))
     if month is None or order not in dates.by_order:
         return False
     months = dates.by_order[order].astype("datetime64[us]").astype("datetime64[M]").astype(int)
     return bool((months % 12 + 1 == month).mean() >= MOSTLY)
 
 
-def _month_in(name: str) -> int | None:
+def _parse_month(name: str) -> int | None:
     """The month in names such as 2026-11, 20261103, 11_2026 and nov."""
     year, month = r"(?:19|20)\d\d", r"(0[1-9]|1[0-2])"
     for form in (

@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.ids import as_key, is_named_id
 from tondo.app.starter.service.draft.measures import (
     Ints,
     Mask,
-    combined,
+    combine_codes,
     count_groups,
     count_pairs,
     group_codes,
@@ -22,7 +22,7 @@ from tondo.app.starter.service.draft.measures import (
 )
 from tondo.app.starter.service.draft.tables import Table
 
-_ALIKE = 0.5
+_MIN_AGREEMENT = 0.5
 
 
 class FileRows:
@@ -58,7 +58,7 @@ class FileRows:
             if "<" in column.dtype:
                 values = pa.array(map(repr, values.to_pylist()), pa.string())
             self._codes[name] = group_codes([values]) + 1
-        return combined(*(self._codes[name] for name in names))
+        return combine_codes(*(self._codes[name] for name in names))
 
     def successors(self, names: Sequence[str]) -> Ints:
         """Returns the index of each row's next match in a later file, or -1.
@@ -66,7 +66,7 @@ class FileRows:
         A file's equal rows are paired one by one: two equal lines of an order remain two.
         """
         codes = self.codes(names)
-        pairs = combined(codes, ranks_in_groups(combined(codes, self.files)))
+        pairs = combine_codes(codes, ranks_in_groups(combine_codes(codes, self.files)))
         order = np.argsort(pairs, kind="stable")
         is_same = np.diff(pairs[order]) == 0
         successors = np.full(len(order), -1)
@@ -117,7 +117,7 @@ class FileRows:
         for other in (each for each in self.compared if each != name and len(rows)):
             codes = self.codes([other])
             share = float((codes[rows] == codes[successors[rows]]).mean())
-            if beyond_chance(share, self.chance([other])) > _ALIKE:
+            if beyond_chance(share, self.chance([other])) > _MIN_AGREEMENT:
                 return True
         return False
 
@@ -131,7 +131,7 @@ class FileRows:
         return within > 0 and (equal - within) * pairs_within <= 2 * within * (pairs - pairs_within)
 
     def _in_file(self, names: Sequence[str]) -> Ints:
-        return combined(self.codes(names), self.files)
+        return combine_codes(self.codes(names), self.files)
 
 
 def beyond_chance(share: float, chance: float) -> float:

@@ -20,8 +20,8 @@ MOSTLY = 0.8
 RARE = 0.02
 """The maximum fraction of rows in which unusual values are treated as mistakes."""
 NO_VALUES = "it has no values"
-_MOST_MISTAKES = 8
-_FEWEST_ROWS = 10
+_MAX_MISTAKES = 8
+_MIN_ROWS = 10
 """The minimum number of rows needed to treat an unusual value as a mistake."""
 _NO_VALUE = pa.array(
     sorted(
@@ -55,16 +55,17 @@ class Finding:
         if not texts:
             return
         self.read_as |= dict.fromkeys(texts)
-        others = f", like {listed(texts[1:])}" if texts[1:] else ""
+        others = f", like {format_examples(texts[1:])}" if texts[1:] else ""
         count = pc.is_in(raw.texts(), pa.array(texts)).true_count if raw.parts else 0
         others += f" ({count:,} cells)" if count > 1 else ""
         self.notes.append(
-            f"{raw.place_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {why}. It is read as "
+            f"{raw.location_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {why}. "
+            "It is read as "
             f"empty{others}: correct the file, or change read_as= in definitions.py."
         )
 
 
-def listed(texts: list[str]) -> str:
+def format_examples(texts: list[str]) -> str:
     """Formats up to three strings for a message, followed by a count of the rest."""
     more = f" and {len(texts) - 3:,} more" if len(texts) > 3 else ""
     return ", ".join(map(repr, texts[:3])) + more
@@ -119,8 +120,8 @@ class Values:
     def mistakes(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
         """Returns the first strings that ``parse`` rejects, and whether they are rare."""
         errors: dict[str, BadColumn] = {}
-        max_bad_rows = max(2, RARE * self.rows) if self.rows >= _FEWEST_ROWS else 0
-        while len(errors) <= _MOST_MISTAKES and self.rows_with(errors) <= max_bad_rows:
+        max_bad_rows = max(2, RARE * self.rows) if self.rows >= _MIN_ROWS else 0
+        while len(errors) <= _MAX_MISTAKES and self.rows_with(errors) <= max_bad_rows:
             texts = self.without(errors)
             try:
                 parse(texts)

@@ -28,9 +28,9 @@ def forecast_notes(
     lengths, times = step_lengths(table, series, time), numbers(table.columns[time])
     if not len(lengths):
         return
-    step = _rounded(float(np.median(lengths)))
-    span = _rounded(float(np.ptp(times[is_plausible(times)])))
-    half_step = _rounded(step / 2)
+    step = _round_duration(float(np.median(lengths)))
+    span = _round_duration(float(np.ptp(times[is_plausible(times)])))
+    half_step = _round_duration(step / 2)
     if lag != ahead:
         yield (
             f"Months and years differ in length, so the lag is {duration_text(lag)}, which always "
@@ -74,7 +74,7 @@ def _newest_row_notes(
     yield note
 
 
-def _rounded(length: float) -> int:
+def _round_duration(length: float) -> int:
     unit = next((unit for unit in (DAY, HOUR, MINUTE, SECOND) if length >= 3 * unit), 1)
     return round(length / unit) * unit
 

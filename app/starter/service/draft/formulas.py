@@ -14,24 +14,24 @@ Columns = Mapping[str, Floats]
 Terms = Mapping[tuple[str, ...], Floats]
 """Values that are computed from columns, by the names of those columns."""
 
-_FEWEST_ROWS, _FEWEST_IN_CLASS = 40, 30
+_MIN_ROWS, _MIN_CLASS_ROWS = 40, 30
 _ROWS_PER_TERM = 4
 _SHORTLIST = 10
-_FITTING = 0.9
+_MIN_FIT_FRACTION = 0.9
 """The fraction of rows that a formula must fit; the others may be typos or special cases."""
 _ROUNDING = 0.015
 """The error attributable to rounding, as a fraction of the outcome's spread."""
 _EXCEPTIONS = 0.01
 """The fraction of a class that may break a rule."""
-_FEWEST_CURVE_ROWS, _MOST_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
-_MOST_CLASSES, _MOST_CONDITIONS, _MOST_LOOKUPS = 6, 3, 25
+_MIN_CURVE_ROWS, _MAX_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
+_MAX_CLASSES, _MAX_CONDITIONS, _MAX_LOOKUPS = 6, 3, 25
 
 
 def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
     """Returns the columns, if any, whose sum, difference, product or ratio is the outcome."""
-    if len(outcome) < _FEWEST_ROWS or not quantities:
+    if len(outcome) < _MIN_ROWS or not quantities:
         return []
-    plain = _plain(quantities)
+    plain = _linear_terms(quantities)
     candidates = [name for (name,) in _shortlist(plain, outcome)]
     products: Terms = {
         (a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(candidates, 2)
@@ -41,17 +41,19 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
         ({**{(n,): plain[n,] for n in candidates}, **products}, outcome),
     ]
     is_positive = outcome > 0
-    if is_positive.sum() >= _FEWEST_ROWS:
+    if is_positive.sum() >= _MIN_ROWS:
         positive = {name: values[is_positive] for name, values in quantities.items()}
         # The plain terms stand in for factors such as (1 - discount).
-        trials.append(({**_logs(positive), **_plain(positive)}, np.log(outcome[is_positive])))
+        trials.append(
+            ({**_logs(positive), **_linear_terms(positive)}, np.log(outcome[is_positive]))
+        )
     is_complete = ~np.isnan(
         np.column_stack([quantities[name] for name in candidates] or [outcome])
     ).any(1)
     for terms, target in trials:
-        if names := _smallest(terms, target, _fits):
+        if names := _minimal_columns(terms, target, _fits):
             return names
-    if _FEWEST_ROWS <= is_complete.sum() < _FITTING * len(outcome):
+    if _MIN_ROWS <= is_complete.sum() < _MIN_FIT_FRACTION * len(outcome):
         complete = {name: quantities[name][is_complete] for name in candidates}
         return formula_columns(complete, outcome[is_complete])
     return []
@@ -63,12 +65,12 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
     Trees cannot find such a function if it depends on a ratio, as an interest rate follows from the
     installment, the amount and the term. A polynomial of the logarithms can.
     """
-    if len(outcome) < _FEWEST_CURVE_ROWS:
+    if len(outcome) < _MIN_CURVE_ROWS:
         return []
-    plain = _plain(quantities)
+    plain = _linear_terms(quantities)
     logs = plain | {(name,): values for (name, _), values in _logs(quantities).items()}
     for terms in (logs, plain):
-        chosen = _shortlist(terms, outcome, _MOST_CURVE_COLUMNS + 2)
+        chosen = _shortlist(terms, outcome, _MAX_CURVE_COLUMNS + 2)
         if not chosen or _curve_misfit([terms[name] for name in chosen], outcome) > _CURVE_MISFIT:
             continue
         while len(chosen) > 1:
@@ -80,7 +82,7 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
             if misfits[spare] > _CURVE_MISFIT:
                 break
             chosen.remove(spare)
-        if len(chosen) <= _MOST_CURVE_COLUMNS:
+        if len(chosen) <= _MAX_CURVE_COLUMNS:
             return [name for name in quantities if (name,) in chosen]
     return []
 
@@ -104,12 +106,14 @@ def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> l
 
     ``classes`` has a column of 0 and 1 for each class, or a single one for two classes.
     """
-    usable = [c for c in classes.T if _FEWEST_IN_CLASS <= c.sum() <= len(c) - _FEWEST_IN_CLASS]
-    if classes.shape[1] > _MOST_CLASSES or not usable:
+    usable = [c for c in classes.T if _MIN_CLASS_ROWS <= c.sum() <= len(c) - _MIN_CLASS_ROWS]
+    if classes.shape[1] > _MAX_CLASSES or not usable:
         return []
-    for terms in (_plain(quantities), _logs(quantities)):
+    for terms in (_linear_terms(quantities), _logs(quantities)):
         # Of ordered classes, a threshold cuts off the lowest and the highest.
-        column_sets = [set(_smallest(terms, each, _separates, _SHORTLIST)) for each in usable]
+        column_sets = [
+            set(_minimal_columns(terms, each, _separates, _SHORTLIST)) for each in usable
+        ]
         for names in column_sets:
             if names and column_sets.count(names) >= min(2, classes.shape[1]):
                 return [name for name in quantities if name in names]
@@ -128,7 +132,7 @@ def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
         for name, values in categories.items()
     }
     alone = {name: group_agreement(each, outcomes) for name, each in codes.items()}
-    likely = sorted(codes, key=lambda name: -alone[name])[:_MOST_LOOKUPS]
+    likely = sorted(codes, key=lambda name: -alone[name])[:_MAX_LOOKUPS]
     for a, b in itertools.combinations(likely, 2):
         pairs = codes[a] * (codes[b].max() + 1) + codes[b]
         is_repeated = len(pairs) >= 10 * np.count_nonzero(np.bincount(pairs))
@@ -137,7 +141,7 @@ def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
     return []
 
 
-def _plain(quantities: Columns) -> dict[tuple[str, ...], Floats]:
+def _linear_terms(quantities: Columns) -> dict[tuple[str, ...], Floats]:
     """Converts columns to linear terms, treating missing values as zero."""
     return {(name,): np.nan_to_num(values) for name, values in quantities.items()}
 
@@ -147,7 +151,7 @@ def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
     return {
         (name, name): np.log(np.where(values > 0, values, np.median(values[values > 0])))
         for name, values in quantities.items()
-        if (values > 0).mean() > _FITTING
+        if (values > 0).mean() > _MIN_FIT_FRACTION
     }
 
 
@@ -179,7 +183,7 @@ def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST) -> list[tu
     return [names[index] for index in np.argsort(-weights, kind="stable")[:limit]]
 
 
-def _smallest(
+def _minimal_columns(
     terms: Terms, target: Floats, holds: Callable[[Floats, Floats], bool], limit: int = 60
 ) -> list[str]:
     """Returns the columns in a minimal set of terms that satisfies ``holds``."""
@@ -201,7 +205,7 @@ def _fits(design: Floats, target: Floats) -> bool:
         errors = np.abs(
             target - design @ (_inverse(inliers.T @ inliers) @ (inliers.T @ target[rows]))
         )
-        rows = errors <= np.quantile(errors, _FITTING)
+        rows = errors <= np.quantile(errors, _MIN_FIT_FRACTION)
     # The typical distance between values: unlike the variance, a few large ones do not inflate it.
     spread = (
         np.median(np.abs(target - np.median(target)))
@@ -249,7 +253,7 @@ def _conditions(quantities: Columns, categories: Columns, is_member: Mask) -> li
             excluded[name] = ~np.isin(filled[~is_member], filled[is_member])
     remaining = np.ones(int((~is_member).sum()), dtype=bool)
     names: list[str] = []
-    while excluded and len(names) < _MOST_CONDITIONS:
+    while excluded and len(names) < _MAX_CONDITIONS:
         names.append(max(excluded, key=lambda name: (excluded[name] & remaining).sum()))
         remaining &= ~excluded.pop(names[-1])
         if remaining.sum() <= _EXCEPTIONS * min(is_member.sum(), len(remaining)):

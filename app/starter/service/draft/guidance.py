@@ -16,7 +16,7 @@ ColumnName = tuple[str, str]
 """A table name and a column name."""
 FILE = "<file>"
 """The scope of an id that starts again in each file."""
-LINK_BY_PLACE = (
+LINK_BY_REGION_HINT = (
     "To use the earlier rows of a table by date, add a column such as region to both files "
     "(one value for all rows will do), and "
 )
@@ -47,14 +47,14 @@ class Guidance:
     ids: frozenset[ColumnName] = frozenset()
     drops_duplicates: Mapping[str, bool] = field(default_factory=dict)
 
-    def decides(self, question: str) -> bool | None:
+    def ask_yes_no(self, question: str) -> bool | None:
         """Asks a yes/no question. Returns None if there is no valid reply."""
         answer = self.ask(question, ("yes", "no")).casefold()
         return {"yes": True, "y": True, "no": False, "n": False}.get(answer)
 
     def confirms(self, question: str) -> bool:
         """Whether the user answers yes; false without a terminal."""
-        return bool(self.decides(question))
+        return bool(self.ask_yes_no(question))
 
 
 def read_guidance(
@@ -108,12 +108,12 @@ def read_guidance(
         )
     table_names = {table.name for table in tables if table is not main} - set(main.columns)
     return Guidance(
-        key=tuple(dict.fromkeys(key_column(name) for name in listed(key))),
+        key=tuple(dict.fromkeys(key_column(name) for name in split_names(key))),
         links=tuple(links),
         unlinked=frozenset(unlinked),
         keep=frozenset(
             (name, "") if name in table_names else find(name, "--keep", tables)
-            for name in listed(keep)
+            for name in split_names(keep)
         ),
         ask=ask,
     )
@@ -132,7 +132,7 @@ def find_option_column(
     if option == "--link" and column.dtype == "time":
         raise BadInput(
             f"{table.name}.{column.name} cannot be a key, because its type is time",
-            f"{LINK_BY_PLACE}pass that column to --link.",
+            f"{LINK_BY_REGION_HINT}pass that column to --link.",
         )
     if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
         raise BadInput(
@@ -142,7 +142,7 @@ def find_option_column(
     return table.name, column.name
 
 
-def listed(options: Sequence[str]) -> list[str]:
+def split_names(options: Sequence[str]) -> list[str]:
     """Splits comma-separated option values into a flat list of names."""
     return [name.strip() for text in options for name in text.split(",") if name.strip()]
 

@@ -25,7 +25,7 @@ from tondo.app.starter.service.draft.periods import has_room
 from tondo.app.starter.service.draft.split_notes import group_split_notes
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR, MILLISECOND, SECOND
-from tondo.training.leaks import explained
+from tondo.training.leaks import explained_variance
 
 _MINUTE = 60 * SECOND
 _UNITS = {
@@ -39,10 +39,10 @@ _UNITS = {
 }
 _FORWARD = "next|within|following|coming|future|forward|fwd|ahead|after|later|in"
 _BACKWARD = re.compile(r"(^|_)(last|past|prev|previous|prior|trailing|ago|per)(_|\d|$)")
-_SIMILAR, _FADING = 0.45, 0.35
+_MIN_CORRELATION, _MIN_DECAY = 0.45, 0.35
 """The correlation of consecutive outcomes, and its fall with distance, that suggest an overlap."""
-_SHARED = 0.15
-_FEWEST_PAIRS, _FEWEST_SUBJECTS, _MOST_ROWS = 100, 20, 50_000
+_MAX_TIME_EFFECT = 0.15
+_MIN_PAIRS, _MIN_SUBJECTS, _MAX_ROWS = 100, 20, 50_000
 _LAGS = (*range(1, 16), 18, 21, 24, 28, 32, 40, 48, 60, 75, 90, 120, 180, 270, 365)
 
 
@@ -66,7 +66,7 @@ def named_horizon(table: Table, time: str, label: str) -> int:
         if not match or (match[2] == "m" and not is_forward):  # as in temperature_2m
             continue
         is_minutes = match[2] == "m" and np.ptp(table.columns[time].times) < 60 * DAY
-        return _rounded_up(int(match[1] or 1) * (_MINUTE if is_minutes else unit))
+        return _round_up(int(match[1] or 1) * (_MINUTE if is_minutes else unit))
     return DAY if "tomorrow" in name else 0
 
 
@@ -98,7 +98,7 @@ def separate(
     why += ", but the rows cover too little time for such a gap in the split"
     # A quantity such as a country's population changes slowly without looking ahead.
     is_likely = is_certain or outcome.answer != "value"
-    has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _FEWEST_SUBJECTS
+    has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _MIN_SUBJECTS
     if is_likely and has_subjects and not (is_forecast or _follows_time(table, time, outcome)):
         return Separation(by=key, notes=[f"{why}.", *group_split_notes(table, key, "")])
     check = f"Check: {why}. If it is only known that much later, the score may be too high."
@@ -110,7 +110,7 @@ def _follows_time(table: Table, time: str, outcome: Outcome) -> bool:
     times, outcomes = numbers(table.columns[time]), outcome.numbers()
     rows = ~(np.isnan(times) | np.isnan(outcomes[:, 0]))
     same_moment = group_agreement(key_codes(table, [time]), outcomes)
-    return max(same_moment, explained(times[rows], outcomes[rows])) > _SHARED
+    return max(same_moment, explained_variance(times[rows], outcomes[rows])) > _MAX_TIME_EFFECT
 
 
 def duration_text(length: int) -> str:
@@ -127,7 +127,7 @@ def duration_parts(length: int) -> tuple[int, str]:
     return length // units[unit], unit
 
 
-def _rounded_up(length: float) -> int:
+def _round_up(length: float) -> int:
     unit = DAY if length >= 3 * DAY else HOUR if length >= 3 * HOUR else _MINUTE
     return math.ceil(length / unit) * unit
 
@@ -142,23 +142,23 @@ def _overlap(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) ->
     values = outcomes[:, np.argmax(np.nanvar(outcomes, axis=0))]
     codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
     rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(values))
-    rows = rows[np.lexsort((times[rows], codes[rows]))][:_MOST_ROWS]
+    rows = rows[np.lexsort((times[rows], codes[rows]))][:_MAX_ROWS]
     # Rows of one moment, such as the lines of an order, are on the same side of any split.
     is_new = (np.diff(codes[rows], prepend=-1) != 0) | (np.diff(times[rows], prepend=np.nan) != 0)
     codes, times, values = (each[rows[is_new]] for each in (codes, times, values))
     correlations, distances = [], []
     for lag in _LAGS:
         first = np.flatnonzero(codes[lag:] == codes[:-lag])
-        if len(first) < _FEWEST_PAIRS:
+        if len(first) < _MIN_PAIRS:
             break
         correlations.append(correlation(values[first], values[first + lag]))
         distances.append(float(np.median(times[first + lag] - times[first])))
-        if correlations[0] < _SIMILAR or correlations[-1] <= 0:
+        if correlations[0] < _MIN_CORRELATION or correlations[-1] <= 0:
             break
     if not correlations:
         return 0
     floor = max(0.0, min(correlations))
-    if correlations[0] - floor < _FADING:
+    if correlations[0] - floor < _MIN_DECAY:
         return 0
     faded = floor + 0.05 * (correlations[0] - floor)
-    return _rounded_up(next(d for d, c in zip(distances, correlations, strict=True) if c <= faded))
+    return _round_up(next(d for d, c in zip(distances, correlations, strict=True) if c <= faded))

@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.file_rows import beyond_chance
 from tondo.app.starter.service.draft.ids import as_key
 from tondo.app.starter.service.draft.measures import (
     Ints,
-    combined,
+    combine_codes,
     correlation,
     count_groups,
     count_pairs,
@@ -26,8 +26,8 @@ from tondo.app.starter.service.draft.measures import (
 )
 from tondo.app.starter.service.draft.tables import Column, Table
 
-_ENOUGH, _MANY, _SAMPLE, _MOST_COLUMNS = 10, 100, 30_000, 30
-_ALIKE, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
+_MIN_EVIDENCE, _MIN_PAIRS, _SAMPLE, _MAX_COLUMNS = 10, 100, 30_000, 30
+_MIN_AGREEMENT, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
 
 
 class IdScopes:
@@ -39,15 +39,15 @@ class IdScopes:
         # A sample must have all rows of its ids.
         is_sampled = ids % max(1, min(table.rows // _SAMPLE, count_groups(ids) // 100)) == 0
         self._rows = np.flatnonzero((ids >= 0) & (scopes >= 0) & is_sampled)
-        self._ids, self._scopes = combined(ids[self._rows]), scopes[self._rows]
-        self._scoped_ids = combined(self._ids, self._scopes)
+        self._ids, self._scopes = combine_codes(ids[self._rows]), scopes[self._rows]
+        self._scoped_ids = combine_codes(self._ids, self._scopes)
         self._first = np.unique(self._scoped_ids, return_index=True)[1]
 
     @property
     def is_shared(self) -> bool:
         """Whether a significant number of ids occur in more than one scope."""
         repeats = len(self._first) - count_groups(self._ids)
-        return repeats >= max(_ENOUGH, 0.05 * count_groups(self._ids))
+        return repeats >= max(_MIN_EVIDENCE, 0.05 * count_groups(self._ids))
 
     @property
     def is_unique(self) -> bool:
@@ -66,14 +66,14 @@ class IdScopes:
             chance = _chance(codes)
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
-            if column.dtype != "str" and abs(correlation(order, values)) > _ALIKE:
+            if column.dtype != "str" and abs(correlation(order, values)) > _MIN_AGREEMENT:
                 is_exact = (codes[a] == codes[b]).mean() > _NEARLY_ALL
                 if column.dtype != "time" or not is_exact:
                     continue  # it grows with the id in every scope, as a date or a counter does
-            is_telling = len(a) * (1 - chance) >= _ENOUGH / 2
-            if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _ALIKE:
+            is_telling = len(a) * (1 - chance) >= _MIN_EVIDENCE / 2
+            if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT:
                 return True
-            limit = max(_ALIKE, 3 / np.sqrt(len(a)))
+            limit = max(_MIN_AGREEMENT, 3 / np.sqrt(len(a)))
             if is_number(column) and correlation(values[a], values[b]) > limit:
                 return True
         return False
@@ -87,8 +87,8 @@ class IdScopes:
         names = []
         for column in self._others() if len(a) else ():
             codes = group_codes([column.values]) + 1
-            chance = count_pairs(combined(codes, self._scopes)) / count_pairs(self._scopes)
-            is_telling = len(a) * (1 - chance) >= _ENOUGH
+            chance = count_pairs(combine_codes(codes, self._scopes)) / count_pairs(self._scopes)
+            is_telling = len(a) * (1 - chance) >= _MIN_EVIDENCE
             if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL:
                 names.append(column.name)
         return names
@@ -99,13 +99,15 @@ class IdScopes:
         c, d = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
         before, after = self._scope_changes()
         names = []
-        for column in filter(is_number, self._others()) if min(len(a), len(c)) >= _MANY else ():
+        for column in (
+            filter(is_number, self._others()) if min(len(a), len(c)) >= _MIN_PAIRS else ()
+        ):
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
-            if correlation(values[before], values[after]) > _ALIKE:
+            if correlation(values[before], values[after]) > _MIN_AGREEMENT:
                 continue  # it follows the time in all scopes, as a row number does
             is_unrelated = abs(correlation(values[c], values[d])) < 3 / np.sqrt(len(c))
-            if is_unrelated and correlation(values[a], values[b]) > _ALIKE:
+            if is_unrelated and correlation(values[a], values[b]) > _MIN_AGREEMENT:
                 names.append(column.name)
         return names
 
@@ -114,11 +116,13 @@ class IdScopes:
         """Whether each scope counts up from the first id, but they end at different ids."""
         values = take(self._key, self._rows[self._first]).values
         ranks = np.unique(values.to_numpy(zero_copy_only=False), return_inverse=True)[1]
-        scopes = combined(self._scopes[self._first])
+        scopes = combine_codes(self._scopes[self._first])
         ends = np.zeros(count_groups(scopes))
         np.maximum.at(ends, scopes, ranks + 1)
         is_dense = (np.bincount(scopes) >= _DENSE * ends).all()
-        return bool(is_dense and _ENOUGH <= ends.min() <= _DENSE * ends.max() - _ENOUGH / 2)
+        return bool(
+            is_dense and _MIN_EVIDENCE <= ends.min() <= _DENSE * ends.max() - _MIN_EVIDENCE / 2
+        )
 
     @property
     def counts_events(self) -> bool:
@@ -129,14 +133,16 @@ class IdScopes:
         ids = take(self._key, rows).values.to_numpy(zero_copy_only=False)
         a, b = _neighbors(np.argsort(ids), scopes)
         times = numbers(take(self._table.columns[time], rows))
-        return bool((times[b] > times[a]).sum() >= _ENOUGH * (1 + (times[b] < times[a]).sum()))
+        return bool(
+            (times[b] > times[a]).sum() >= _MIN_EVIDENCE * (1 + (times[b] < times[a]).sum())
+        )
 
     def _repeats(self, *, over_time: bool) -> tuple[Ints, Ints]:
         """Pairs of rows with the same id and scope."""
         rows = np.arange(len(self._rows))
         if over_time and (time := event_time(self._table)):
             moments = key_codes(self._table, [time])[self._rows]
-            rows = np.unique(combined(self._scoped_ids, moments), return_index=True)[1]
+            rows = np.unique(combine_codes(self._scoped_ids, moments), return_index=True)[1]
         return _neighbors(rows, self._scoped_ids)
 
     def _scope_changes(self) -> tuple[Ints, Ints]:
@@ -149,7 +155,7 @@ class IdScopes:
         return a[is_change], b[is_change]
 
     def _others(self) -> Iterator[Column]:
-        for name, column in list(self._table.columns.items())[:_MOST_COLUMNS]:
+        for name, column in list(self._table.columns.items())[:_MAX_COLUMNS]:
             if name != self._key.name and "<" not in column.dtype and column.distinct > 1:
                 yield take(column, self._rows)
 

@@ -8,11 +8,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.key_names import may_be_a_count, may_say_id, says_id, stem
+from tondo.app.starter.service.draft.key_names import (
+    is_id_name,
+    may_be_a_count,
+    may_be_id_name,
+    stem,
+)
 from tondo.app.starter.service.draft.measures import numbers
 from tondo.app.starter.service.draft.tables import Column
 
-_MOST_RANKS = 30
+_MAX_RANKS = 30
 """A column such as ``floor_number`` with more values than this is taken for an identifier."""
 _CATEGORIES = ((100, 5), (1_000, 20))
 """Limits for a category: (maximum distinct values, minimum average rows per value)."""
@@ -41,11 +46,11 @@ def as_key(column: Column) -> Column:
 
 def is_named_id(column: Column) -> bool:
     """Checks whether a column's name and values suggest an identifier."""
-    if not (may_say_id(column.name) and column.is_key):
+    if not (may_be_id_name(column.name) and column.is_key):
         return False
-    if says_id(column.name) or column.dtype == "str":
+    if is_id_name(column.name) or column.dtype == "str":
         return True
-    return column.distinct > (_MOST_RANKS if may_be_a_count(column.name) else 2)
+    return column.distinct > (_MAX_RANKS if may_be_a_count(column.name) else 2)
 
 
 def is_row_id(column: Column) -> bool:
@@ -53,7 +58,7 @@ def is_row_id(column: Column) -> bool:
     if not (column.is_key and column.is_unique):
         return False
     # R keeps the row names of a subset, so they need not be consecutive.
-    if column.dtype == "str" or may_say_id(column.name) or stem(column.name) == "rowname":
+    if column.dtype == "str" or may_be_id_name(column.name) or stem(column.name) == "rowname":
         return True
     ends = pc.min_max(column.values).as_py()
     return bool(ends["max"] - ends["min"] == column.distinct - 1)

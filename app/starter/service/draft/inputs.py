@@ -8,20 +8,20 @@ from dataclasses import replace
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.event_times import is_period_of, later_share, often_later
+from tondo.app.starter.service.draft.event_times import is_period_of, late_time_reason, later_share
 from tondo.app.starter.service.draft.ids import is_row_id
 from tondo.app.starter.service.draft.key_names import names_a_row_number
-from tondo.app.starter.service.draft.leaks import GroupOutcomes, comes_with
+from tondo.app.starter.service.draft.leaks import GroupOutcomes, has_same_nulls
 from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
 from tondo.app.starter.service.draft.measures import is_unique, numbers, take
-from tondo.app.starter.service.draft.related import Related
+from tondo.app.starter.service.draft.related import LinkedViews
 from tondo.app.starter.service.draft.routes import Routes
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.views import Facts
 
-_MOST_GROUPINGS = 5
-_OFTEN = 0.05
+_MAX_GROUPINGS = 5
+_MAX_RARE_FRACTION = 0.05
 """A time column is omitted if it follows the event time in more than this fraction of rows."""
 
 
@@ -43,7 +43,7 @@ def usable_columns(
     repeated = [name for name in names if name in ids and not is_unique(table, ids[name])]
     groups = {
         name: GroupOutcomes(outcome, [table.columns[each] for each in ids[name]])
-        for name in (repeated[:_MOST_GROUPINGS] if has_same_row else ())
+        for name in (repeated[:_MAX_GROUPINGS] if has_same_row else ())
     }
     usable = []
     for name in names:
@@ -55,7 +55,7 @@ def usable_columns(
             why = _leak(column, name in ids, groups, screening) if has_same_row else ""
             if why and screening.suspect(table.name, name, why):
                 continue
-            if not why and (why := _useless(table, column, time)):
+            if not why and (why := _omission_reason(table, column, time)):
                 screening.leave_out(table.name, name, why)
                 continue
             if has_same_row and name not in ids and not why:
@@ -78,7 +78,7 @@ def without_totals(
         ids[name] for name in table.columns if name in ids and not is_unique(table, ids[name])
     ]
     linked = [join.columns for joins in routes.joins.values() for join in joins]
-    keys = dict.fromkeys([*repeated[:_MOST_GROUPINGS], *linked])
+    keys = dict.fromkeys([*repeated[:_MAX_GROUPINGS], *linked])
 
     def is_total(name: str) -> bool:
         why = next(filter(None, (totals.reason(key, table.columns[name]) for key in keys)), "")
@@ -96,20 +96,20 @@ def _leak(
     evidence = screening.evidence
     if why := evidence.leak(take(column, evidence.rows), is_id=is_row_id(column)):
         return why
-    if comes_with(column, evidence.outcome.column):
+    if has_same_nulls(column, evidence.outcome.column):
         return f"it is empty in nearly the same rows as {evidence.outcome.column.name}"
     keys = (key for key, outcomes in groups.items() if not is_id and outcomes.include(column))
     return next((screening.computed_from_outcome([key]) for key in keys), "")
 
 
-def _useless(table: Table, column: Column, time: str) -> str:
+def _omission_reason(table: Table, column: Column, time: str) -> str:
     if time and column.dtype == "time":
         if is_period_of(column, table.columns[time]):
             return f"it is only a rounded form of {time}"
         if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
             return f"it is not before {time} in {share:.0%} of the rows that have both"
-        if later_share(column, table.columns[time]) > _OFTEN:
-            return often_later(column.name, time)
+        if later_share(column, table.columns[time]) > _MAX_RARE_FRACTION:
+            return late_time_reason(column.name, time)
     if not column.known:
         return "it has no values"
     if "<" in column.dtype:
@@ -126,7 +126,7 @@ def _useless(table: Table, column: Column, time: str) -> str:
     if is_row_id(column) or (column.dtype == "str" and column.distinct > column.known // 2):
         if column.distinct >= 0.98 * table.rows:
             return "it is unique in nearly every row"
-        if column.known < _OFTEN * table.rows:
+        if column.known < _MAX_RARE_FRACTION * table.rows:
             return f"it is empty in all but {column.known:,} of {table.rows:,} rows"
         return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
     return ""
@@ -137,7 +137,7 @@ def drop_determining(
     time: str,
     names: Sequence[str],
     ids: Collection[str],
-    related: Related,
+    related: LinkedViews,
     screening: Screening,
 ) -> tuple[list[str], list[Facts]]:
     """Removes the columns and facts that jointly determine the outcome."""

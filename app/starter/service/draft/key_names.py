@@ -105,15 +105,15 @@ def has_role(name: str, target: str) -> bool:
     return target in words or is_joined
 
 
-def says_id(name: str) -> bool:
+def is_id_name(name: str) -> bool:
     """Checks whether a name clearly denotes an identifier or a code."""
     name = name.removesuffix("_prefix")  # part of a code is a code
     return _split(name)[1] in (*_IDS, "code") or name.split("_")[-1] in _CODES
 
 
-def may_say_id(name: str) -> bool:
+def may_be_id_name(name: str) -> bool:
     """Checks whether a name may denote an identifier, such as ``order_no`` or ``patient``."""
-    return says_id(name) or bool(_split(name)[1]) or names_an_entity(name)
+    return is_id_name(name) or bool(_split(name)[1]) or names_an_entity(name)
 
 
 def may_be_a_count(name: str) -> bool:

@@ -12,7 +12,7 @@ from tondo.app.starter.service.draft.guidance import (
     ColumnName,
     Guidance,
     find_option_column,
-    listed,
+    split_names,
 )
 from tondo.app.starter.service.draft.tables import Table
 
@@ -28,7 +28,7 @@ def with_key_options(
 ) -> Guidance:
     """Adds the key options to ``guidance``. Raises BadInput for invalid options."""
     id_columns = frozenset(
-        find_option_column(tables, predicted, name, "--id") for name in listed(ids)
+        find_option_column(tables, predicted, name, "--id") for name in split_names(ids)
     )
     if conflicts := id_columns & guidance.keep:
         raise BadInput(

@@ -16,7 +16,7 @@ _ATTRIBUTE = re.compile(
     r"(meta|meta_key|key|attr|attribute|variable|metric|measure|measurement|property|field"
     r"|param|parameter|setting|indicator|feature)(_?(name|key|id|code|type))?"
 )
-_DIFFERENT_RANGES, _FEWEST_ROWS = 0.6, 10
+_DIFFERENT_RANGES, _MIN_ROWS = 0.6, 10
 
 
 def screen_key_values(table: Table, keys: Collection[str], screening: Screening) -> None:
@@ -24,7 +24,7 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
     attributes = [
         name
         for name, column in table.columns.items()
-        if column.is_key and name not in keys and 1 < column.distinct <= column.known / _FEWEST_ROWS
+        if column.is_key and name not in keys and 1 < column.distinct <= column.known / _MIN_ROWS
         if not _VALUE.fullmatch(name)
     ]
     for name, column in table.columns.items():

@@ -26,7 +26,7 @@ from tondo.app.starter.service.draft.splitting import has_one_outcome
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.views import Facts
 
-_FEWEST_REPEATS, _ALIKE = 100, 0.3
+_MIN_REPEATS, _MIN_AGREEMENT = 100, 0.3
 
 
 def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
@@ -67,10 +67,10 @@ def distant_subject_notes(
         parents, rows = np.unique(matches, return_index=True)
         for column in ids:
             codes = group_codes([take(column, parents).values])
-            if (codes >= 0).sum() - count_groups(codes) < _FEWEST_REPEATS:
+            if (codes >= 0).sum() - count_groups(codes) < _MIN_REPEATS:
                 continue
             agreement = group_agreement(codes, outcome.numbers()[rows])
-            if has_one_outcome(agreement, outcome) or (by and agreement > _ALIKE):
+            if has_one_outcome(agreement, outcome) or (by and agreement > _MIN_AGREEMENT):
                 yield (
                     f"Check: rows with the same {table.name}.{column.name} tend to share their "
                     f"{outcome.column.name}, and are in both training and test. To test on new "

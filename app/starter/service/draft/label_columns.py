@@ -7,15 +7,15 @@ import re
 import unicodedata
 from collections.abc import Callable, Mapping
 
-from tondo.app.starter.service.draft.findings import RARE, Finding, listed
+from tondo.app.starter.service.draft.findings import RARE, Finding, format_examples
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.numbers import PLACEHOLDERS
 
-_MOST_LABELS, _MOST_KEYS = 200, 100_000
+_MAX_LABELS, _MAX_KEYS = 200, 100_000
 """Up to this many distinct values are labels, or may be keys with stray spaces."""
-_MOST_SPELLINGS = 200
-_FEW_LABELS, _FREQUENT, _MOST_TYPOS = 10, 20, 3
+_MAX_SPELLINGS = 200
+_FEW_LABELS, _FREQUENT, _MAX_TYPOS = 10, 20, 3
 _ALLELES = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
 _PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
 _TRUTH = {word: word == pair[0] for pair in _PAIRS for word in pair}
@@ -27,11 +27,11 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
     """Reads each label as its most frequent spelling, and placeholders and typos as null."""
     finding = Finding("str")
     distinct, rows = raw.texts().drop_null().value_counts().flatten()
-    if len(distinct) > _MOST_KEYS:
+    if len(distinct) > _MAX_KEYS:
         return finding
     counts = dict(zip(distinct.to_pylist(), rows.to_pylist(), strict=True))
     # In ids, case can matter.
-    are_labels = len(counts) <= _MOST_LABELS and (is_outcome or not is_named_like_an_id(raw.name))
+    are_labels = len(counts) <= _MAX_LABELS and (is_outcome or not is_named_like_an_id(raw.name))
     if are_labels:
         is_flag = _is_flag(counts)
         max_rows = sum(counts.values()) * (1 if is_flag or is_outcome else RARE)
@@ -40,28 +40,31 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
             text for text in counts if text.strip().casefold() in words and counts[text] <= max_rows
         ]
         counts = {text: count for text, count in counts.items() if text not in empty}
-        spellings = _flag_spellings(counts) if is_flag else _spellings(counts, _folded)
+        spellings = _flag_spellings(counts) if is_flag else _spellings(counts, _normalize)
         if not is_flag and (codes := _case_sensitive(counts)):
-            spellings = _spellings(counts, _trimmed)
+            spellings = _spellings(counts, _trim)
             finding.notes.append(
-                f"{raw.name} has {listed(codes)}, which are all frequent and remain distinct. If "
+                f"{raw.name} has {format_examples(codes)}, which are all frequent and "
+                "remain distinct. If "
                 "they are the same value, correct the file."
             )
         typos = _typos(counts, spellings, is_flag=is_flag)
         finding.read_as_empty(raw, empty, "no value")
         finding.read_as_empty(raw, typos, "probably a typo")
     else:
-        spellings = _spellings(counts, _trimmed)
+        spellings = _spellings(counts, _trim)
     if spellings:
         text, usual = next(iter(spellings.items()))
-        start = f"{raw.place_of(text)}: {raw.name} has {text!r} besides {usual!r}."
-        if len(spellings) > _MOST_SPELLINGS:
+        start = f"{raw.location_of(text)}: {raw.name} has {text!r} besides {usual!r}."
+        if len(spellings) > _MAX_SPELLINGS:
             end = (
                 f"{len(spellings):,} values differ like this and are not merged: correct the file."
             )
         else:
             finding.read_as |= spellings
-            others = f", as are {listed(list(spellings)[1:])}" if len(spellings) > 1 else ""
+            others = (
+                f", as are {format_examples(list(spellings)[1:])}" if len(spellings) > 1 else ""
+            )
             end = f"It is read as the usual spelling{others}: see read_as= in definitions.py."
         finding.notes.append(f"{start} {end}")
     return finding
@@ -72,18 +75,18 @@ def _case_sensitive(counts: Mapping[str, int]) -> list[str]:
     rare = RARE * sum(counts.values())
     groups: dict[str, set[str]] = {}
     for text in (text for text in counts if counts[text] > rare):
-        groups.setdefault(_trimmed(text).casefold(), set()).add(_trimmed(text))
-    has_one_word = len({*map(_folded, counts)}) == 1
+        groups.setdefault(_trim(text).casefold(), set()).add(_trim(text))
+    has_one_word = len({*map(_normalize, counts)}) == 1
     if not (has_one_word or all(map(_ALLELES.fullmatch, groups))):
         return []
     return sorted(text for group in groups.values() if len(group) > 1 for text in group)
 
 
-def _trimmed(text: str) -> str:
+def _trim(text: str) -> str:
     return unicodedata.normalize("NFC", text).strip().rstrip("\0")
 
 
-def _folded(text: str) -> str:
+def _normalize(text: str) -> str:
     words = unicodedata.normalize("NFKC", text).rstrip("\0").casefold().split()
     return " ".join(words).removesuffix(".")
 
@@ -91,7 +94,7 @@ def _folded(text: str) -> str:
 def _spellings(counts: Mapping[str, int], key: Callable[[str], object]) -> dict[str, str]:
     """Maps each variant to the most frequent spelling, preferring trimmed strings."""
     usual: dict[object, str] = {}
-    for text in sorted(counts, key=lambda text: (text != _trimmed(text), -counts[text], text)):
+    for text in sorted(counts, key=lambda text: (text != _trim(text), -counts[text], text)):
         usual.setdefault(key(text), text)
     return {text: usual[key(text)] for text in counts if usual[key(text)] != text}
 
@@ -101,35 +104,35 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
     rows: dict[str, int] = {}
     for text, count in counts.items():
         if text.strip().casefold() not in {"", "na", *PLACEHOLDERS}:
-            rows[_folded(text)] = rows.get(_folded(text), 0) + count
+            rows[_normalize(text)] = rows.get(_normalize(text), 0) + count
     total = sum(rows.values())
     flag_words = [word for word in rows if word in _TRUTH]
     is_clear = all(_PARTNER.get(w, w) in rows or rows[w] <= RARE * total for w in flag_words)
     others = total - sum(rows[word] for word in flag_words)
-    is_rest_rare = others <= min(_MOST_TYPOS, RARE * total)
+    is_rest_rare = others <= min(_MAX_TYPOS, RARE * total)
     return len({_TRUTH[word] for word in flag_words}) == 2 and is_clear and is_rest_rare
 
 
 def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
     """Maps all words for yes, and for no, to those of the most frequent pair."""
-    flags = {text: count for text, count in counts.items() if _folded(text) in _TRUTH}
-    pair = max(_PAIRS, key=lambda pair: sum(n for t, n in flags.items() if _folded(t) in pair))
+    flags = {text: count for text, count in counts.items() if _normalize(text) in _TRUTH}
+    pair = max(_PAIRS, key=lambda pair: sum(n for t, n in flags.items() if _normalize(t) in pair))
     total = sum(flags.values())
-    weights = {text: count + total * (_folded(text) in pair) for text, count in flags.items()}
-    return _spellings(weights, lambda text: _TRUTH[_folded(text)])
+    weights = {text: count + total * (_normalize(text) in pair) for text, count in flags.items()}
+    return _spellings(weights, lambda text: _TRUTH[_normalize(text)])
 
 
 def _typos(counts: Mapping[str, int], spellings: Mapping[str, str], *, is_flag: bool) -> list[str]:
     """Returns values that occur once and resemble a frequent label, or a flag's invalid values."""
     if is_flag:
-        return [text for text in counts if _folded(text) not in _TRUTH]
+        return [text for text in counts if _normalize(text) not in _TRUTH]
     labels = {text: count for text, count in counts.items() if text not in spellings}
-    frequent = [_folded(text) for text, count in labels.items() if count >= _FREQUENT]
+    frequent = [_normalize(text) for text, count in labels.items() if count >= _FREQUENT]
     rare = [text for text, count in labels.items() if count < _FREQUENT]
-    if len(frequent) > _FEW_LABELS or len(rare) > _MOST_TYPOS:
+    if len(frequent) > _FEW_LABELS or len(rare) > _MAX_TYPOS:
         return []
     single = [text for text in rare if counts[text] == 1 and text not in spellings.values()]
-    return [text for text in single if any(_is_typo(_folded(text), each) for each in frequent)]
+    return [text for text in single if any(_is_typo(_normalize(text), each) for each in frequent)]
 
 
 def _is_typo(text: str, label: str) -> bool:

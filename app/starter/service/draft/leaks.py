@@ -31,16 +31,16 @@ from tondo.app.starter.service.draft.measures import (
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import Column
 from tondo.app.starter.service.draft.trial_model import TrialModel
-from tondo.training.leaks import TOO_GOOD, explained, leak
+from tondo.training.leaks import LEAK_THRESHOLD, describe_leak, explained_variance
 from tondo.training.package.arrays import Floats
 
 _SAMPLE, _FORMULA_SAMPLE = 20_000, 3_000
-_SUSPICIOUS = 0.7
+_WARNING_THRESHOLD = 0.7
 """A column that explains more than this fraction of a binary outcome gets a warning."""
-_NOTICEABLE = 0.02
-_ENOUGH, _TOGETHER = 10, 0.9
+_MIN_EXPLAINED = 0.02
+_MIN_ROWS, _MIN_AGREEMENT = 10, 0.9
 """The minimum number of unlabeled rows, and the fraction of them that must agree."""
-_FEWEST_GROUPS, _MOST_CATEGORIES, _MOST_COMPARED = 20, 30, 60
+_MIN_GROUPS, _MAX_CATEGORIES, _MAX_COMPARED = 20, 30, 60
 
 
 @dataclass(frozen=True)
@@ -67,12 +67,12 @@ class Evidence:
 
     def explained(self, values: Floats) -> float:
         """Returns the fraction of the outcome's variance that ``values`` explain."""
-        return explained(values, self.outcomes)
+        return explained_variance(values, self.outcomes)
 
-    def leak(self, column: Column, *, is_id: bool = False, limit: float = TOO_GOOD) -> str:
+    def leak(self, column: Column, *, is_id: bool = False, limit: float = LEAK_THRESHOLD) -> str:
         """Returns the reason why a column may leak the outcome, or ""."""
         name, values = column.name, numbers(column)
-        if why := leak(name, values, self.outcomes, is_id=is_id, limit=limit):
+        if why := describe_leak(name, values, self.outcomes, is_id=is_id, limit=limit):
             return why
         is_known = ~np.isnan(values)
         if self.implies_outcome(is_known):
@@ -85,7 +85,7 @@ class Evidence:
 
     def implies_outcome(self, is_marked: Mask) -> bool:
         """Whether only rows of one class are marked, as only returned orders have a refund."""
-        if self.outcome.answer != "probability" or is_marked.sum() < 2 * _ENOUGH:
+        if self.outcome.answer != "probability" or is_marked.sum() < 2 * _MIN_ROWS:
             return False
         for is_member in (self.outcomes[:, 0] > 0, self.outcomes[:, 0] == 0):
             is_pure = is_member[is_marked].mean() > 0.995
@@ -98,7 +98,7 @@ class Evidence:
         if self.outcome.answer != "probability":
             return ""
         share = self.explained(numbers(column))
-        if share <= _SUSPICIOUS:
+        if share <= _WARNING_THRESHOLD:
             return ""
         return (
             f"Check: {column.name} alone explains {share:.0%} of the outcome. If it is not known "
@@ -113,7 +113,7 @@ class Evidence:
         categories = {
             name: values[name]
             for name, column in columns.items()
-            if (column.is_key or column.dtype == "bool") and column.distinct <= _MOST_CATEGORIES
+            if (column.is_key or column.dtype == "bool") and column.distinct <= _MAX_CATEGORIES
         }
         outcomes, label = self.outcomes[sample], self.outcome.column
         names: list[str] = []
@@ -121,14 +121,14 @@ class Evidence:
             names = formula_columns(quantities, numbers(take(label, self.rows))[sample])
         if not names and self.outcome.answer != "value":
             names = rule_columns(quantities, categories, outcomes)
-        return names or lookup_columns(categories, outcomes) or self._compared(columns)
+        return names or lookup_columns(categories, outcomes) or self._equality_columns(columns)
 
-    def _compared(self, columns: Mapping[str, Column]) -> list[str]:
+    def _equality_columns(self, columns: Mapping[str, Column]) -> list[str]:
         """Two columns whose equality is the outcome, such as the booked and the assigned room."""
         if self.outcome.answer != "probability":
             return []
         keys = {n: c.values[:_FORMULA_SAMPLE] for n, c in columns.items() if c.is_key}
-        for a, b in itertools.combinations([*keys][:_MOST_COMPARED], 2):
+        for a, b in itertools.combinations([*keys][:_MAX_COMPARED], 2):
             if keys[a].type == keys[b].type:
                 is_equal = np.asarray(pc.equal(keys[a], keys[b]).fill_null(False), np.float64)
                 if abs(correlation(is_equal, self.outcomes[:_FORMULA_SAMPLE, 0])) > 0.99:
@@ -148,7 +148,7 @@ class Evidence:
     def presence_warning(self, table: str, is_listed: Mask) -> str:
         """Warns if merely having a row in an untimed table predicts the outcome."""
         share = self.explained(is_listed.astype(np.float64))
-        if share < _NOTICEABLE + 15 / len(is_listed):
+        if share < _MIN_EXPLAINED + 15 / len(is_listed):
             return ""
         name = self.outcome.column.name
         effect = f"having a row in {table} explains {share:.0%} of {name}"
@@ -173,13 +173,15 @@ class Evidence:
         return [name for name in suspects if name == strongest or shares[name] > chance + 0.01]
 
 
-def comes_with(column: Column, outcome: Column) -> bool:
+def has_same_nulls(column: Column, outcome: Column) -> bool:
     """Checks whether a column and the outcome are null in nearly the same rows."""
-    if not _ENOUGH <= outcome.values.null_count < len(outcome.values):
+    if not _MIN_ROWS <= outcome.values.null_count < len(outcome.values):
         return False
     unknown = np.asarray(outcome.values.is_null())
     missing = np.asarray(column.values.is_null())
-    return bool(missing[unknown].mean() > _TOGETHER and missing[~unknown].mean() < 1 - _TOGETHER)
+    return bool(
+        missing[unknown].mean() > _MIN_AGREEMENT and missing[~unknown].mean() < 1 - _MIN_AGREEMENT
+    )
 
 
 class GroupOutcomes:
@@ -200,7 +202,7 @@ class GroupOutcomes:
         self._sizes = np.bincount(self._codes[is_valid], minlength=count_groups(self._codes))
         self._means = group_means(self._codes, labels)
         unexplained = 1 - group_agreement(self._codes, labels)
-        is_usable = is_usable and (self._sizes > 1).sum() >= _FEWEST_GROUPS and unexplained > 1e-6
+        is_usable = is_usable and (self._sizes > 1).sum() >= _MIN_GROUPS and unexplained > 1e-6
         order = np.argsort(self._codes, kind="stable")
         repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & is_valid[order][1:])[:1_000]
         self._pairs = order[repeats], order[repeats + 1]
@@ -220,7 +222,7 @@ class GroupOutcomes:
             return False  # it varies within groups
         column_means = group_means(self._codes, values)
         is_valid = ~np.isnan(column_means) & (self._sizes > 0)
-        if (self._sizes[is_valid] > 1).sum() < _FEWEST_GROUPS:
+        if (self._sizes[is_valid] > 1).sum() < _MIN_GROUPS:
             return False
         sizes, means = self._sizes[is_valid], self._means[is_valid]
         # With one winner in each race, or with ranks, the size of a group alone gives its mean.

@@ -9,11 +9,11 @@ from tondo.app.starter.service.draft.sentinels import real_times
 from tondo.features.durations import DAY
 
 _FEW_ROWS = 5_000
-_MOST_ROWS_TO_REFIT = 200_000
+_MAX_ROWS_TO_REFIT = 200_000
 """Above this size, the validation rows add too little to justify refitting."""
-_SMALL = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
-_LARGE = {"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}
-_FEWEST_INPUTS = 5
+_SMALL_DATA_PARAMETERS = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
+_LARGE_DATA_PARAMETERS = {"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}
+_MIN_INPUTS = 5
 """A tree can only learn how inputs interact if it gets several of them."""
 
 
@@ -24,19 +24,19 @@ def learner_arguments(choices: Choices) -> dict[str, str]:
         "parameters": json.dumps(_parameters(choices)),
         "rounds": "1000",
         "early_stopping": "50",
-        "refit": "True" if rows <= _MOST_ROWS_TO_REFIT else "",
+        "refit": "True" if rows <= _MAX_ROWS_TO_REFIT else "",
         "half_life": f"days({half_life})" if half_life else "",
     }
 
 
 def _parameters(choices: Choices) -> dict[str, float]:
-    parameters = _SMALL if choices.main.rows < _FEW_ROWS else _LARGE
+    parameters = _SMALL_DATA_PARAMETERS if choices.main.rows < _FEW_ROWS else _LARGE_DATA_PARAMETERS
     inputs = (
         len(choices.inputs)
         + sum(len(facts.features) for facts in choices.facts)
         + sum(1 + len(history.numbers) for history in choices.histories)
     )
-    min_fraction = round(_FEWEST_INPUTS / max(inputs, _FEWEST_INPUTS), 1)
+    min_fraction = round(_MIN_INPUTS / max(inputs, _MIN_INPUTS), 1)
     return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], min_fraction)}
 
 

@@ -32,14 +32,14 @@ from tondo.app.starter.service.draft.routes import Routes, time_of_events
 from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.training.package.arrays import Floats
 
-_FEWEST_ENTITIES, _MOST_ENTITIES, _MOST_COLUMNS = 15, 5_000, 30
-_FEWEST_INFORMATIVE = 8
+_MIN_ENTITIES, _MAX_ENTITIES, _MAX_COLUMNS = 15, 5_000, 30
+_MIN_INFORMATIVE = 8
 """With fewer entities that differ from the usual value, columns match an aggregate by chance."""
-_FEW = 0.02
+_RARE_FRACTION = 0.02
 _PIECES = 8
 """The number of segments in a piecewise linear fit."""
 _STANDARD_ERRORS = 5
-_EQUAL = 0.002
+_MATCH_TOLERANCE = 0.002
 """The maximum fraction of unexplained variance for a column to match an aggregate."""
 
 
@@ -105,7 +105,7 @@ class _Aggregates:
     def match(self, values: Floats, *, is_quantity: bool) -> str:
         """Returns the name of the aggregate that ``values`` are derived from, or ""."""
         # The mean rank in a race follows from the number of starters, who are all known.
-        is_size = not self.counts and 1 - correlation(values, self.sizes) ** 2 <= _EQUAL
+        is_size = not self.counts and 1 - correlation(values, self.sizes) ** 2 <= _MATCH_TOLERANCE
         for aggregate in (self.counts, *self.means, *self.others):
             if aggregate and is_quantity and not is_size and _equals(values, aggregate):
                 return aggregate.name
@@ -150,17 +150,19 @@ class LifetimeTotals:
         by_entity[codes[has_value]] = values[has_value]
         # A column that is nearly always zero would look constant if all rows counted.
         changes = (by_entity[codes[has_value]] != values[has_value]).sum()
-        if changes > min(_FEW * has_value.sum(), 0.2 * _informative(values[has_value])):
+        if changes > min(
+            _RARE_FRACTION * has_value.sum(), 0.2 * _count_informative(values[has_value])
+        ):
             return ""  # it changes from row to row
-        if _informative(by_entity) < _FEWEST_INFORMATIVE:
+        if _count_informative(by_entity) < _MIN_INFORMATIVE:
             return ""
         if is_number(column) or is_category:
             if key not in self._aggregates:
-                self._aggregates[key] = [*self._of_main(key), *self._of_linked_tables(key)]
+                self._aggregates[key] = [*self._main_aggregates(key), *self._linked_aggregates(key)]
             copies = self._copies(column)
             for aggregates in self._aggregates[key]:
                 if name := aggregates.without(copies).match(
-                    by_entity[:_MOST_ENTITIES], is_quantity=not is_category
+                    by_entity[:_MAX_ENTITIES], is_quantity=not is_category
                 ):
                     rows = "later ones" if self._time else "the one to predict"
                     same = f"the same {' and '.join(key)}"
@@ -188,11 +190,11 @@ class LifetimeTotals:
             if other is column or abs(correlation(values, numbers(other))) > 1 - 1e-9
         }
 
-    def _of_main(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
+    def _main_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
         main, codes = self._main, self._codes[key]
         if is_unique(main, key):
             return
-        events = _Events(codes, min(count_groups(codes), _MOST_ENTITIES), self._moments)
+        events = _Events(codes, min(count_groups(codes), _MAX_ENTITIES), self._moments)
         is_later = events.positions >= events.sizes[events.codes] // 2
         is_later &= events.times >= self._moments[self._is_labeled].min()
         label = self._outcome.column.name
@@ -203,8 +205,8 @@ class LifetimeTotals:
         else:  # the other columns of all these rows are known at the same time
             yield _aggregates(main, [label], events, is_later, None)
 
-    def _of_linked_tables(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
-        entities = min(count_groups(self._codes[key]), _MOST_ENTITIES)
+    def _linked_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
+        entities = min(count_groups(self._codes[key]), _MAX_ENTITIES)
         for name, joins in self._routes.joins.items():
             table = self._routes.tables[name]
             time = time_of_events(table)
@@ -230,7 +232,7 @@ class LifetimeTotals:
             return False
         ours, theirs = columns_of(self._main, join.columns), columns_of(table, join.other_columns)
         later = Past(ours, self._moments, theirs, table.columns[time]).count(1, np.inf)
-        return bool((later[self._is_labeled] > 0).mean() > _FEW)
+        return bool((later[self._is_labeled] > 0).mean() > _RARE_FRACTION)
 
 
 def _aggregates(
@@ -242,7 +244,7 @@ def _aggregates(
     """
     rows = f"all rows of {table.name}"
     means, others = [], []
-    for column in columns_of(table, names[:_MOST_COLUMNS]):
+    for column in columns_of(table, names[:_MAX_COLUMNS]):
         name = _aggregate_name(table, column.name)
         parts = [
             numbers(Column(name, "bool", pc.equal(column.values, text)))
@@ -274,7 +276,7 @@ def _aggregate_name(table: Table, column: str) -> str:
     return f"{column} of all rows of {table.name}"
 
 
-def _informative(values: Floats) -> int:
+def _count_informative(values: Floats) -> int:
     """The number of known values other than the most common one."""
     counts = np.unique(values[~np.isnan(values)], return_counts=True)[1]
     return int(counts.sum() - counts.max(initial=0))
@@ -283,7 +285,9 @@ def _informative(values: Floats) -> int:
 def _without_outliers(values: Floats, totals: Floats) -> Floats:
     """Replaces the worst-fitting values with NaN, since an export may lack rows."""
     rows = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
-    count = int(_FEW * min(_informative(values[rows]), _informative(totals[rows])))
+    count = int(
+        _RARE_FRACTION * min(_count_informative(values[rows]), _count_informative(totals[rows]))
+    )
     if not count:
         return values
     design = np.column_stack([values[rows], np.ones(len(rows))])
@@ -296,11 +300,11 @@ def _without_outliers(values: Floats, totals: Floats) -> Floats:
 
 def _equals(values: Floats, aggregate: _Aggregate) -> bool:
     """Checks whether ``values`` match the all-time aggregate (up to scale), not the past one."""
-    if _EQUAL < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
+    if _MATCH_TOLERANCE < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
         values = _without_outliers(values, aggregate.overall)
     misfit = 1 - correlation(values, aggregate.overall) ** 2
     is_known = ~(np.isnan(values) | np.isnan(aggregate.earlier))
-    if misfit > _EQUAL or is_known.sum() < _FEWEST_ENTITIES:
+    if misfit > _MATCH_TOLERANCE or is_known.sum() < _MIN_ENTITIES:
         return False
     earlier = aggregate.earlier[is_known]
     if not np.ptp(earlier):
@@ -327,7 +331,7 @@ def _partial_correlation(
     """Returns the two parts' partial rank correlation and degrees of freedom."""
     is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & among
     freedom = int(is_known.sum()) - _PIECES * len(controls) - 3
-    if freedom < _FEWEST_ENTITIES:
+    if freedom < _MIN_ENTITIES:
         return 0.0, 0
     parts = np.column_stack([aggregate.earlier, aggregate.later])[is_known]
     residuals = _residuals(parts, [each[is_known] for each in controls])

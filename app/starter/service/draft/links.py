@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
 from tondo.app.starter.service.draft.key_names import (
     has_role,
     may_be_a_count,
-    may_say_id,
+    may_be_id_name,
     names_a_row_number,
     names_an_entity,
     stem,
@@ -35,14 +35,14 @@ from tondo.app.starter.service.draft.other_rows import has_other_rows
 from tondo.app.starter.service.draft.steps import Cast
 from tondo.app.starter.service.draft.tables import Column, Table
 
-_SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
+_LOW_OVERLAP, _MAJORITY, _NEARLY_ALL = 0.05, 0.5, 0.9
 """Thresholds for the fraction of one column's values that occur in another."""
-_ENOUGH_VALUES = 10
+_MIN_VALUES = 10
 """Fewer equal values than this may be a coincidence."""
 _MANY_VALUES = 20
 _SPARSE = 4
 """Integers that are usually this far apart are not matched by chance."""
-_VALUES_TRIED, _MOST_SHARED = 200, 6
+_SAMPLE_SIZE, _MAX_SHARED_COLUMNS = 200, 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,17 +184,17 @@ class _Key:
 
     @cached_property
     def some_texts(self) -> list[str]:
-        step = max(1, len(self.values) // _VALUES_TRIED)
+        step = max(1, len(self.values) // _SAMPLE_SIZE)
         return list(self.values[::step].cast(pa.string()).to_pylist())
 
     @cached_property
     def is_distinctive(self) -> bool:
         """Whether the values are unlikely to occur in another column by chance."""
-        if len(self.values) < _ENOUGH_VALUES:
+        if len(self.values) < _MIN_VALUES:
             return False
         if self.column.dtype == "str":
             short = [text.isdecimal() and len(text) < 5 for text in self.some_texts]
-            return sum(short) < _MOST * len(short)
+            return sum(short) < _MAJORITY * len(short)
         return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _SPARSE)
 
     def share_in(self, other: _Key) -> float:
@@ -263,7 +263,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
         reached = links.reachable(predicted[0])
         is_open = link.is_likely and link.source not in links.columns()
         is_useful = len(link.tables & reached) == 1 or is_open
-        if is_useful and (answer := guidance.decides(_question(link))) is not None:
+        if is_useful and (answer := guidance.ask_yes_no(_question(link))) is not None:
             (links.certain if answer else links.denied).append(link)
     for link, other_column in _parallel_links(candidates, links).items():
         was_asked = link in links.possible and links.possible[links.possible.index(link)].is_likely
@@ -315,8 +315,8 @@ def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: 
         and (target := by_name.get((other.name, name)))
         if source.column.dtype == target.column.dtype and not target.is_unique
         if source.share_in(target) >= _NEARLY_ALL
-    ][:_MOST_SHARED]
-    time = event_time(other, known=_SOME)
+    ][:_MAX_SHARED_COLUMNS]
+    time = event_time(other, known=_LOW_OVERLAP)
     if time and is_unique(other, [time]):
         return  # any columns would identify its rows
     for key in itertools.chain(*(itertools.combinations(pairs, size) for size in (1, 2, 3))):
@@ -340,10 +340,10 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links
     A customer number may only be unique within a company, whose column is not named like a key.
     """
     pairs = links.between(table.name, other.name)
-    if not pairs or event_time(other, known=_SOME):
+    if not pairs or event_time(other, known=_LOW_OVERLAP):
         return
     ours, theirs = ([pair[side] for pair in pairs] for side in (0, 1))
-    if other.rows - count_groups(key_codes(other, theirs)) < _ENOUGH_VALUES:
+    if other.rows - count_groups(key_codes(other, theirs)) < _MIN_VALUES:
         return
     if count_groups(key_codes(table, ours)) == table.rows:  # the other has the parts of each row
         return
@@ -358,16 +358,16 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links
 
     for name in (name for name in other.columns if name not in (*ours, *theirs)):
         source, target = by_name.get((table.name, name)), by_name.get((other.name, name))
-        if source is None or target is None or target.column.distinct > _MOST * other.rows:
+        if source is None or target is None or target.column.distinct > _MAJORITY * other.rows:
             continue
         if count_groups(key_codes(other, [*theirs, name])) < other.rows:
             continue
         link = Link(source.name, target.name, is_likely=True)
-        if matches(name) > max(_MOST, _NEARLY_ALL * matches()):
+        if matches(name) > max(_MAJORITY, _NEARLY_ALL * matches()):
             links.certain.append(link)
             links.possible = [each for each in links.possible if each != link]
             return
-        if source.overlap(target) >= _MOST and link not in links.possible:
+        if source.overlap(target) >= _MAJORITY and link not in links.possible:
             links.possible.append(link)
 
 
@@ -410,9 +410,9 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
         is_key = target.is_unique and (target.is_primary or target.leads or is_many)
         is_key = is_key or target.is_serial
         is_first = link.tables not in connected or target.column.dtype == "str"
-        if (is_key or is_many) and is_first and source.overlap(target) >= _MOST:
+        if (is_key or is_many) and is_first and source.overlap(target) >= _MAJORITY:
             links.certain.append(link)
-        elif target.is_unique and source.overlap(target) >= _MOST:
+        elif target.is_unique and source.overlap(target) >= _MAJORITY:
             links.possible.append(link)
 
 
@@ -429,11 +429,11 @@ def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links
         or any(has_role(name, each) for each in stems | target.stems)
     ):
         return
-    if source.overlap(target) < _MOST:
+    if source.overlap(target) < _MAJORITY:
         return
     link = Link(source.name, target.name)
     is_last_word = any(stem(name).rstrip("0123456789").endswith(s) for s in stems | target.stems)
-    if is_exact or may_say_id(name) or source.column.dtype == "str":
+    if is_exact or may_be_id_name(name) or source.column.dtype == "str":
         links.certain.append(link)
     elif is_last_word and source.share_in(target) >= _NEARLY_ALL:  # home_team, not team_size
         is_covered = target.share_in(source) >= _NEARLY_ALL
@@ -442,7 +442,7 @@ def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links
 
 def _add_if_matching(source: _Key, target: _Key, links: Links) -> None:
     link = Link(source.name, target.name)
-    if source.overlap(target) >= _SOME:
+    if source.overlap(target) >= _LOW_OVERLAP:
         links.certain.append(link)
     else:
         links.mismatched[link] = _mismatch(source, target)
@@ -479,7 +479,7 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
         if Link(target.name, source.name) in links.certain:
             continue
         share = source.share_in(target)
-        if share < (_MOST if is_text else _NEARLY_ALL):
+        if share < (_MAJORITY if is_text else _NEARLY_ALL):
             continue
         if target.is_distinctive and source.is_distinctive:
             links.certain.append(link)
@@ -495,7 +495,7 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
         elif (source.column.values.null_count or target.is_serial) and source.spans(target):
             rank = source.is_named + target.share_in(source)
             possible.append((rank, replace(link, is_likely=True)))
-        elif is_text or source.is_named or target.share_in(source) >= _MOST:
+        elif is_text or source.is_named or target.share_in(source) >= _MAJORITY:
             covered = target.share_in(source)
             is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
             possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
@@ -515,7 +515,7 @@ def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
     rows = matching_rows([a.column], [b.column])
     for name in (set(a.table.columns) & set(b.table.columns)) - {a.column.name}:
         ours, theirs = a.table.columns[name], take(b.table.columns[name], rows)
-        if ours.distinct >= _ENOUGH_VALUES and not is_row_id(ours) and ours.values == theirs.values:
+        if ours.distinct >= _MIN_VALUES and not is_row_id(ours) and ours.values == theirs.values:
             return True
     return False
 
@@ -539,7 +539,7 @@ def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> 
         if a.is_unique or b.is_unique or a.column.distinct >= _MANY_VALUES:
             texts = [each.values.cast(pa.string()) for each in (a.column, take(b.column, rows))]
             agreement = pc.mean(pc.equal(*texts).cast(pa.int8())).as_py()
-            if agreement is not None and agreement < _MOST:
+            if agreement is not None and agreement < _MAJORITY:
                 return True
     return False
 
@@ -580,7 +580,7 @@ def with_key_types(
         (table.name, name): as_key(column)
         for table in tables
         for name, column in table.columns.items()
-        if (table.name, name) in keys or (may_say_id(name) and (table.name, name) != predicted)
+        if (table.name, name) in keys or (may_be_id_name(name) and (table.name, name) != predicted)
     }
     changes: dict[str, str] = {}
     ends = [pair for link in links.certain for pair in _both_ways(link)]

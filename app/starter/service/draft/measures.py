@@ -70,7 +70,7 @@ def count_groups(codes: Ints) -> int:
     return int(codes.max(initial=-1)) + 1
 
 
-def combined(*codes: Ints) -> Ints:
+def combine_codes(*codes: Ints) -> Ints:
     """Numbers the distinct combinations of codes from 0."""
     return group_codes([pa.array(each) for each in codes])
 

@@ -27,20 +27,20 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.trial_model import fit
 from tondo.training.package.arrays import Floats
 
-_SEARCHED_ROWS, _FITTED_ROWS, _FEWEST_ROWS = 50_000, 3_000, 100
-_MOST_INPUTS, _MOST_CLASSES = 40, 3
-_MOST_CANDIDATES, _MOST_KEY_COLUMNS = 3, 5
-_FEWEST_GROUPS, _BLOCKS, _FOLDS = 20, 30, 3
+_SEARCHED_ROWS, _FITTED_ROWS, _MIN_ROWS = 50_000, 3_000, 100
+_MAX_INPUTS, _MAX_CLASSES = 40, 3
+_MAX_CANDIDATES, _MAX_KEY_COLUMNS = 3, 5
+_MIN_GROUPS, _BLOCKS, _FOLDS = 20, 30, 3
 _CATEGORY_ROWS, _SUBJECT_ROWS = 5, 30
 """The minimum average rows per category, and the maximum average rows per subject."""
-_ALIKE, _KNOWN, _LARGEST_GROUP = 0.1, 0.98, 0.2
-_NEWEST = 0.3
+_MIN_AGREEMENT, _NEARLY_ALL, _LARGEST_GROUP = 0.1, 0.98, 0.2
+_HOLDOUT_FRACTION = 0.3
 """The fraction of rows used for validation and testing in a time-based split."""
 _GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
 
 
 @dataclass(frozen=True, slots=True)
-class Memorized:
+class MemorizedGroups:
     """Groups of rows that inflate a score: those with the same ``key``, or else adjacent rows.
 
     The scores are shares of the outcome's variance that a small model explains. ``is_subject`` says
@@ -61,7 +61,7 @@ def find_memorized(
     *,
     by: Sequence[str],
     time: str,
-) -> Memorized | None:
+) -> MemorizedGroups | None:
     """Finds the row groups that most inflate the planned split's score.
 
     Groups are made of the ``candidates`` columns. Clear subjects come first.
@@ -70,26 +70,28 @@ def find_memorized(
     if not by:
         moments = numbers(table.columns[time])[rows]
         rows = rows[np.argsort(moments)[: np.count_nonzero(~np.isnan(moments))]]
-    if len(rows) < _FEWEST_ROWS or not inputs:
+    if len(rows) < _MIN_ROWS or not inputs:
         return None
     # Consecutive rows keep their groups, and a time split needs those on both sides of its start.
-    start = 0 if by else max(0, int((1 - _NEWEST) * (len(rows) - _SEARCHED_ROWS)))
+    start = 0 if by else max(0, int((1 - _HOLDOUT_FRACTION) * (len(rows) - _SEARCHED_ROWS)))
     rows = rows[start : start + _SEARCHED_ROWS]
     columns = {name: take(table.columns[name], rows) for name in {*inputs, *candidates, *by}}
     outcome = replace(outcome, column=take(outcome.column, rows))
     targets = outcome.numbers()
-    targets = targets[:, np.argsort(-targets.mean(axis=0))[:_MOST_CLASSES]]
+    targets = targets[:, np.argsort(-targets.mean(axis=0))[:_MAX_CLASSES]]
     positions = np.arange(len(rows))
     trial = _Trial(
-        [columns[name] for name in inputs[:_MOST_INPUTS]],
+        [columns[name] for name in inputs[:_MAX_INPUTS]],
         targets,
         _codes([columns[name] for name in by]) if by else positions,
-        None if by else positions >= (1 - _NEWEST) * len(rows),
+        None if by else positions >= (1 - _HOLDOUT_FRACTION) * len(rows),
     )
     usable = [
         column
         for column in (columns[name] for name in candidates)
-        if "<" not in column.dtype and column.distinct > 1 and column.known >= _KNOWN * len(rows)
+        if "<" not in column.dtype
+        and column.distinct > 1
+        and column.known >= _NEARLY_ALL * len(rows)
     ]
     results = []
     for key in _keys(usable, targets):
@@ -98,11 +100,11 @@ def find_memorized(
         # Later rows of a known subject are what a time split means to test.
         if (by or is_shared) and (scores := trial.scores(codes)):
             is_subject = _is_subject(key, usable, targets, is_shared=is_shared)
-            results.append(Memorized(tuple(each.name for each in key), *scores, is_subject))
-    if by and not results and group_agreement(positions // 2, targets) > _ALIKE:
+            results.append(MemorizedGroups(tuple(each.name for each in key), *scores, is_subject))
+    if by and not results and group_agreement(positions // 2, targets) > _MIN_AGREEMENT:
         length = min(len(rows), _FITTED_ROWS) // _BLOCKS
         if scores := trial.scores(positions // length):
-            return Memorized((), *scores, is_subject=False)
+            return MemorizedGroups((), *scores, is_subject=False)
     return max(
         results,
         key=lambda each: (each.is_subject, each.planned_score - each.held_out_score),
@@ -119,7 +121,7 @@ def _codes(key: Sequence[Column]) -> Ints:
 def _likeness(codes: Ints, targets: Floats) -> float:
     """Returns a lower bound on outcome agreement within groups, or -1 if few keys repeat."""
     repeats = len(codes) - count_groups(codes)
-    if repeats < max(_FEWEST_GROUPS, 0.05 * len(codes)):
+    if repeats < max(_MIN_GROUPS, 0.05 * len(codes)):
         return -1.0
     agreement = group_agreement(codes, targets)
     return float(agreement - 4 * (1 - agreement) / np.sqrt(repeats))
@@ -129,31 +131,31 @@ def _keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
     """Returns the most promising column sets to test for memorization."""
     likeness = {column.name: _likeness(_codes([column]), targets) for column in columns}
     ranked = [column for column in columns if likeness[column.name] > -1]
-    ranked = sorted(ranked, key=lambda column: -likeness[column.name])[:_MOST_INPUTS]
+    ranked = sorted(ranked, key=lambda column: -likeness[column.name])[:_MAX_INPUTS]
     # A measurement such as the day of a study may explain more than the subject does.
     singles = [
         [column]
         for column in ranked
-        if likeness[column.name] > _ALIKE / 2 or _is_repeated([column], columns)
+        if likeness[column.name] > _MIN_AGREEMENT / 2 or _is_repeated([column], columns)
         if _may_group([column], columns)
     ]
     singles.sort(key=lambda key: not is_arbitrary(key[0], targets[:, 0]))
-    combined = [key for key in _combined(ranked, targets) if _may_group(key, columns)]
-    return [*singles[:_MOST_CANDIDATES], *combined]
+    combined = [key for key in _composite_keys(ranked, targets) if _may_group(key, columns)]
+    return [*singles[:_MAX_CANDIDATES], *combined]
 
 
-def _combined(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
+def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
     """Columns that only identify a subject together, such as age, height and town."""
     key = list(ranked[:1])
     best = _likeness(_codes(key), targets) if key else 1.0
-    while best < _KNOWN and len(key) < min(len(ranked), _MOST_KEY_COLUMNS):
+    while best < _NEARLY_ALL and len(key) < min(len(ranked), _MAX_KEY_COLUMNS):
         others = [each for each in ranked if all(each is not member for member in key)]
         gains = [_likeness(_codes([*key, each]), targets) - best for each in others]
         if max(gains) < 0.02:
             break
         key.append(others[int(np.argmax(gains))])
         best += max(gains)
-    if len(key) > 1 and best > _ALIKE:
+    if len(key) > 1 and best > _MIN_AGREEMENT:
         yield key
 
 
@@ -161,7 +163,7 @@ def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
     """Checks whether a key's groups look like subjects rather than ordinary categories."""
     codes = _codes(key)
     sizes = np.bincount(codes)
-    if len(sizes) < _FEWEST_GROUPS or sizes.max() > _LARGEST_GROUP * len(codes):
+    if len(sizes) < _MIN_GROUPS or sizes.max() > _LARGEST_GROUP * len(codes):
         return False
     if _is_repeated(key, columns):
         return True
@@ -179,7 +181,7 @@ def _is_repeated(key: Sequence[Column], columns: Sequence[Column]) -> bool:
     """Whether groups look like repeated measurements: in blocks, or one for each visit or day."""
     codes = _codes(key)
     return _is_in_blocks(codes) or any(
-        count_groups(_codes([*key, column])) >= _KNOWN * len(codes)
+        count_groups(_codes([*key, column])) >= _NEARLY_ALL * len(codes)
         for column in columns
         if column.distinct * count_groups(codes) <= 1.5 * len(codes)
     )
@@ -221,7 +223,7 @@ class _Trial:
         is_fitted = is_tested if self.is_newest is None else ~is_tested
         groups, targets = groups[rows], self.targets[rows]
         straddling = np.isin(groups[is_tested], groups[is_fitted]).sum()
-        variance = targets[is_tested].var(axis=0).sum() if straddling >= _FEWEST_GROUPS else 0
+        variance = targets[is_tested].var(axis=0).sum() if straddling >= _MIN_GROUPS else 0
         if not variance or len(np.unique(groups[is_fitted] % _FOLDS)) < _FOLDS:
             return None
         features = np.column_stack([numbers(take(column, rows)) for column in self.inputs])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Sequence
 
-from tondo.app.starter.service.draft.findings import listed
+from tondo.app.starter.service.draft.findings import format_examples
 from tondo.app.starter.service.draft.key_names import is_own_key, stem, table_stems
 from tondo.app.starter.service.draft.measures import is_unique
 from tondo.app.starter.service.draft.routes import Routes
@@ -21,7 +21,7 @@ _STALE = re.compile(
     r"(?:_?(?:flag|flg|ind|yn))?"
 )
 _VERSION = re.compile(r"(?:is_?)?(?:active|valid)(?:_?flag)?|(?:row_)?(?:version|revision)(?:_no)?")
-_MOST_TYPES = 50
+_MAX_TYPES = 50
 
 
 def mixed_row_notes(
@@ -47,7 +47,7 @@ def _polymorphic_notes(
         return
     for name, column in table.columns.items():
         match = _TYPE.fullmatch(name)
-        if not match or name in keys or not (column.is_key and 1 < column.distinct <= _MOST_TYPES):
+        if not match or name in keys or not (column.is_key and 1 < column.distinct <= _MAX_TYPES):
             continue
         types = [str(value) for value in column.values.drop_null().unique().to_pylist()]
         names_table = any(stem(re.split(r"\W", each.casefold())[-1]) in targets for each in types)
@@ -57,7 +57,8 @@ def _polymorphic_notes(
             yield (
                 f"Check: {table.name}.{key} is linked to {other.name}.{other_key} "
                 f"whatever its {name} is "
-                f"({listed(types)}). If that says which table the id belongs to, unrelated rows "
+                f"({format_examples(types)}). If that says which table the id belongs to, "
+                "unrelated rows "
                 f"are matched: clear {key} in the rows of the other types, and run init again."
             )
 

@@ -30,7 +30,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     spine += [f"label={_label(outcome)}"]
     imports, moments = [], ""
     if not choices.by:
-        moments = f"{_moments(choices)}\n\n"
+        moments = f"{_split_constants(choices)}\n\n"
         imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")
         gap = " - GAP" if choices.gap else ""
         periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
@@ -84,7 +84,7 @@ def _comment(assumptions: Sequence[str]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _moments(choices: Choices) -> str:
+def _split_constants(choices: Choices) -> str:
     """Returns the source of the constants for the split's boundaries and gap."""
     periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
     try:

@@ -15,10 +15,10 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.damaged_cells import ROUNDED
 from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding, Values
-from tondo.app.starter.service.draft.key_names import may_be_a_count, may_say_id, says_id
+from tondo.app.starter.service.draft.key_names import is_id_name, may_be_a_count, may_be_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.cells import without_unit
+from tondo.features.reading.cells import strip_unit
 from tondo.features.reading.column import UNCLEAR, BadColumn, Column, Unclear
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.natural import CODES
@@ -40,11 +40,11 @@ _QUANTITY = (
 """A number with some decoration, but not a code such as C17, a date or an address."""
 _CODE_NAME = re.compile(r"(^|_)(?<!of_)(?<!per_)(code|version|icd_?\d*)$")
 _IS_TEXT = "is read as text"
-_SAMPLE = 1_000
+_SAMPLE_SIZE = 1_000
 _FEW_VALUES = 20
 """A column with at most this many values may be categorical, such as 1, 2 and 3+."""
 _FREQUENT = 20
-_MOST_CODES = 100
+_MAX_CODES = 100
 
 
 def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
@@ -54,9 +54,9 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     if the decimal sign is unclear.
     """
     unit = _unit(values)
-    unitless = replace(values, texts=without_unit(values.texts, unit)) if unit else values
+    unitless = replace(values, texts=strip_unit(values.texts, unit)) if unit else values
     if unitless.share(_NUMBER) < MOSTLY:
-        return _with_unclear_sign(raw, values) or _with_several_units(raw, values)
+        return _detect_ambiguous_sign(raw, values) or _detect_mixed_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
     codes = unitless.share(CODES)
     if unitless.share(r"^(0{8}|00010101|(19|20|99)\d\d[01]\d[0-3]\d)$") == 1:
@@ -78,7 +78,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         is_ambiguous = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
         if isinstance(error, Unclear) or is_ambiguous:
             raise BadInput(
-                f"{raw.place_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
+                f"{raw.location_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
                 "Name it with --decimal , or --decimal .",
             )
     if not are_few or _are_names(raw, values, list(errors)):
@@ -86,11 +86,11 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     finding = Finding("float", unit=unit)
     if text := _first_match(values, r"[.,]\d+-", errors):
         finding.notes.append(
-            f"{raw.place_of(text)}: {text!r} has its minus sign at the end. Such values of "
+            f"{raw.location_of(text)}: {text!r} has its minus sign at the end. Such values of "
             f"{raw.name} are read as negative numbers."
         )
     for text in list(errors):
-        if (digits := _in_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
+        if (digits := _to_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
             finding.read_as[text] = digits
             del errors[text]
     if is_named_like_an_id(raw.name):  # R writes the id 100000 as 1e+05
@@ -101,7 +101,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         finding.read_as_empty(
             raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
         )
-    stray = [] if unit else _stray(values, column, values.without(finding.read_as))
+    stray = [] if unit else _binary_outliers(values, column, values.without(finding.read_as))
     finding.read_as_empty(raw, stray, "neither 0 nor 1, unlike all others")
     texts = values.without(finding.read_as)
     fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
@@ -118,20 +118,21 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
 
 def _has_dotted_ids(name: str, values: Values) -> bool:
     """Whether an id has parts, as 12.3 has. In 12.345, the dot may separate thousands."""
-    is_named = says_id(name) and is_named_like_an_id(name)
+    is_named = is_id_name(name) and is_named_like_an_id(name)
     return is_named and values.share(r"^\d+\.(?:\d\d?|\d{4,})$") > 1 - MOSTLY
 
 
 def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
     """Warns if two strings parse to the same number, like the versions 3.1 and 3.10."""
-    if len(texts) > _MOST_CODES and len(raw.files) > 1:
+    if len(texts) > _MAX_CODES and len(raw.files) > 1:
         return []  # each file may round in its own way
     spellings: dict[str, str] = {}
-    dotted = texts.filter(pc.match_substring_regex(texts, r"^\d+\.\d+$"))[: 10 * _SAMPLE]
+    dotted = texts.filter(pc.match_substring_regex(texts, r"^\d+\.\d+$"))[: 10 * _SAMPLE_SIZE]
     for text in sorted(dotted.to_pylist()):
         if (other := spellings.setdefault(text.rstrip("0"), text)) != text:
             note = (
-                f"Check: {raw.name} has {other!r} and {text!r} ({raw.place_of(text)}), which are "
+                f"Check: {raw.name} has {other!r} and {text!r} "
+                f"({raw.location_of(text)}), which are "
                 "read as one number. If they are different versions or codes, write all values "
                 f"like v{text.replace('.', '_')}, and run init again."
             )
@@ -151,7 +152,7 @@ def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
     if len(values.texts) <= _FEW_VALUES and not values.share(r"\p{Sc}|\d ?\pL"):
         return ""  # categories such as 18-25 or 3+
     texts = [values.texts[forms.index(form).as_py()].as_py() for form in forms.unique()[:2]]
-    examples = " and ".join(f"{text!r} ({raw.place_of(text)})" for text in texts)
+    examples = " and ".join(f"{text!r} ({raw.location_of(text)})" for text in texts)
     return (
         f"Check: {raw.name} {_IS_TEXT}, although it has numbers such as {examples}. If it is a "
         "quantity, store plain numbers in one unit, and run init again."
@@ -159,7 +160,7 @@ def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
 
 
 def _names_a_key(name: str) -> bool:
-    return may_say_id(name) and not may_be_a_count(name)
+    return may_be_id_name(name) and not may_be_a_count(name)
 
 
 def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[str]:
@@ -180,14 +181,17 @@ def _unit(values: Values) -> str:
 
 def _units(values: Values) -> Counter[str]:
     units = Counter[str]()
-    texts, counts = values.texts[:_SAMPLE].to_pylist(), values.counts[:_SAMPLE].to_pylist()
+    texts, counts = (
+        values.texts[:_SAMPLE_SIZE].to_pylist(),
+        values.counts[:_SAMPLE_SIZE].to_pylist(),
+    )
     for text, count in zip(texts, counts, strict=True):
         if text.strip() != "0":  # zero is often written without its unit
             units[unit_of(text)] += count
     return units or Counter({"": 1})
 
 
-def _with_unclear_sign(raw: RawColumn, values: Values) -> Finding | None:
+def _detect_ambiguous_sign(raw: RawColumn, values: Values) -> Finding | None:
     """A note for amounts such as 123.45 CR or 65-, which may or may not be negative."""
     text = _first_match(values, rf"\d{_SIGN_AFTER}\s*$")
     if not text or values.share(rf"^\s*\d[\d.,]*(?:{_SIGN_AFTER})?\s*$") < MOSTLY:
@@ -200,19 +204,19 @@ def _first_match(values: Values, pattern: str, excluded: Container[str] = ()) ->
     return next((text.as_py() for text in texts if text.as_py() not in excluded), "")
 
 
-def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:
+def _detect_mixed_units(raw: RawColumn, values: Values) -> Finding | None:
     """A note for amounts in several currencies, which must not be read as one."""
     if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
         return None
     usual = _units(values).most_common(1)[0][0]
-    texts = values.texts[:_SAMPLE].to_pylist()
+    texts = values.texts[:_SAMPLE_SIZE].to_pylist()
     other = next((text for text in texts if unit_of(text) != usual), None)
     return None if other is None else _as_text(raw, other, "has a different unit from most values")
 
 
 def _as_text(raw: RawColumn, text: str, reason: str) -> Finding:
     note = (
-        f"{raw.place_of(text)}: {text!r} {reason}, so {raw.name} {_IS_TEXT}. If it should be a "
+        f"{raw.location_of(text)}: {text!r} {reason}, so {raw.name} {_IS_TEXT}. If it should be a "
         "number, correct the file."
     )
     return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])
@@ -226,7 +230,7 @@ def _are_names(raw: RawColumn, values: Values, texts: list[str]) -> bool:
     return len(values.texts) <= _FEW_VALUES and rows > len(texts)
 
 
-def _in_ascii_digits(text: str) -> str:
+def _to_ascii_digits(text: str) -> str:
     """Converts a number in full-width characters to ASCII. Returns "" for other input."""
     is_wide = all(each.isascii() or unicodedata.east_asian_width(each) == "F" for each in text)
     return unicodedata.normalize("NFKC", text) if is_wide and not text.isascii() else ""
@@ -239,7 +243,7 @@ def _parses(column: Column, texts: pa.Array, dtype: str) -> bool:
     return False
 
 
-def _stray(values: Values, column: Column, texts: pa.Array) -> list[str]:
+def _binary_outliers(values: Values, column: Column, texts: pa.Array) -> list[str]:
     """Finds a single outlier in a 0/1 column. A 2 is ignored, since it may be a real count."""
     if len(texts) != 3:
         return []

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from tondo.app.starter.service.draft.guidance import ColumnName
 from tondo.app.starter.service.draft.ids import is_named_id
-from tondo.app.starter.service.draft.key_names import says_id
+from tondo.app.starter.service.draft.key_names import is_id_name
 from tondo.app.starter.service.draft.preparing import counted_values
 from tondo.app.starter.service.draft.routes import Routes
 from tondo.app.starter.service.draft.screening import Screening
@@ -31,7 +31,7 @@ def explain_omissions(
     screening: Screening,
 ) -> None:
     """Records a reason for each column that has none, unless it is ``read`` or a view needs it."""
-    names = routes.on_the_way_to([table.name for table in tables])
+    names = routes.tables_leading_to([table.name for table in tables])
     keys = [end for pair in routes.followed if pair[1][0] in names for end in pair]
     columns = [*read, *keys, *(column for view in views for column in _view_columns(view))]
     for table in (*tables, *(view.table for view in views)):
@@ -73,7 +73,7 @@ def _reason(table: Table, column: Column, routes: Routes) -> str:
         return "it is a time, but not one from which the model counts these rows"
     if (table.name, name) in routes.ids and column.dtype == "str" and not is_named_id(column):
         return "it is treated as a key, since another table has the same values"
-    if (table.name, name) in routes.ids or (says_id(name) and column.is_key):
+    if (table.name, name) in routes.ids or (is_id_name(name) and column.is_key):
         return "it is an id"
     if is_named_id(column):
         hint = f". If it is a quantity, add --keep {table.name}.{name}"

@@ -11,7 +11,7 @@ from tondo.app.starter.service.draft.measures import matching_rows
 from tondo.app.starter.service.draft.tables import Column, Table
 
 _PART = re.compile(r"(^|_)(test|train|val|valid|validation|eval|holdout|unlabell?ed)(ing)?(_|$)")
-_THEIRS, _OURS, _FEWEST_COLUMNS = 0.8, 0.6, 3
+_MIN_OTHER_OVERLAP, _MIN_MAIN_OVERLAP, _MIN_COLUMNS = 0.8, 0.6, 3
 """Thresholds for similar schemas: the fraction of each table's columns shared, and their count."""
 
 
@@ -22,9 +22,9 @@ def has_other_rows(table: Table, main: Table, label: str) -> bool:
     """
     names = set(table.columns) - {label}
     shared = names & set(main.columns)
-    if not shared or len(shared) < _THEIRS * len(names):
+    if not shared or len(shared) < _MIN_OTHER_OVERLAP * len(names):
         return False
-    is_wide = len(shared) >= max(_FEWEST_COLUMNS, _OURS * (len(main.columns) - 1))
+    is_wide = len(shared) >= max(_MIN_COLUMNS, _MIN_MAIN_OVERLAP * (len(main.columns) - 1))
     is_alike = is_wide and not all(is_named_id(main.columns[name]) for name in shared)
     if is_alike and _PART.search(table.name):
         return True

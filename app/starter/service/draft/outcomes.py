@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.damaged_cells import LARGEST_NUMBER
 from tondo.app.starter.service.draft.tables import Column
 from tondo.training.package.arrays import Floats
 
-_MOST_CLASSES, _MOST_GRADES, _MOST_CODES = 100, 10, 30
+_MAX_CLASSES, _MAX_GRADES, _MAX_CODES = 100, 10, 30
 _YES = frozenset({"yes", "y", "true", "t", "positive", "success", "won", "spam", "fraud"})
 """Strings that denote the positive class."""
 
@@ -59,10 +59,10 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
         )
     if answer != "classes":
         _require_exact_numbers(column)
-    outcome = _usual_outcome(column)
+    outcome = _default_outcome(column)
     if answer in ("", outcome.answer):
         return outcome
-    if answer not in (answers := _answers(outcome)):
+    if answer not in (answers := _allowed_outputs(outcome)):
         raise BadInput(
             f"--answer {answer} does not fit {column.name}, a column of type {column.dtype} with "
             f"{column.distinct:,} different values",
@@ -73,7 +73,7 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
 
 def _require_exact_numbers(column: Column) -> None:
     """Raises BadInput for a quantity that is text only because of bounds such as <5."""
-    if column.dtype != "str" or column.distinct <= _MOST_GRADES:
+    if column.dtype != "str" or column.distinct <= _MAX_GRADES:
         return
     texts = column.values.drop_null().unique()
     others = texts.filter(pc.invert(pc.match_substring_regex(texts, r"^-?[\d.,]+$")))
@@ -83,15 +83,15 @@ def _require_exact_numbers(column: Column) -> None:
         raise BadInput(
             f"{column.name} has numbers, but also {bounds[0].as_py()!r}",
             "Replace such values with numbers, or empty them."
-            + (classes if column.distinct <= _MOST_CLASSES else ""),
+            + (classes if column.distinct <= _MAX_CLASSES else ""),
         )
 
 
-def _answers(outcome: Outcome) -> list[str]:
+def _allowed_outputs(outcome: Outcome) -> list[str]:
     column = outcome.column
     is_possible = {
         "probability": outcome.answer == "probability",
-        "classes": column.is_key and 2 < column.distinct <= _MOST_CLASSES,
+        "classes": column.is_key and 2 < column.distinct <= _MAX_CLASSES,
         "value": column.dtype in ("int", "float"),
     }
     return [answer for answer in is_possible if is_possible[answer]]
@@ -105,7 +105,7 @@ def answer_notes(outcome: Outcome) -> Iterator[str]:
             f"Check: {column.name} is 0 or -1, and the model predicts 0. If -1 means yes, as in "
             "Access, change == 0 to == -1 in model.py."
         )
-    if column.dtype != "int" or not 2 < column.distinct <= min(_MOST_CODES, column.known / 2):
+    if column.dtype != "int" or not 2 < column.distinct <= min(_MAX_CODES, column.known / 2):
         return
     bounds = pc.min_max(column.values).as_py()
     low, high = bounds["min"], bounds["max"]
@@ -116,7 +116,7 @@ def answer_notes(outcome: Outcome) -> Iterator[str]:
         yield f"{start} and they are taken as a quantity. If they are codes, add --answer classes."
 
 
-def _usual_outcome(column: Column) -> Outcome:
+def _default_outcome(column: Column) -> Outcome:
     values = [value for value in column.values.unique().to_pylist()[:64] if value is not None]
     if column.distinct < 2:
         raise BadInput(
@@ -125,16 +125,16 @@ def _usual_outcome(column: Column) -> Outcome:
     if column.dtype == "bool":
         return Outcome(column, "probability")
     if column.distinct == 2 and column.dtype in ("str", "int", "float"):
-        return Outcome(column, "probability", _happened(column, values))
+        return Outcome(column, "probability", _positive_class(column, values))
     if column.dtype == "str":
-        if column.distinct > _MOST_CLASSES:
+        if column.distinct > _MAX_CLASSES:
             raise BadInput(
                 f"{column.name!r} has {column.distinct:,} distinct strings",
-                f"At most {_MOST_CLASSES} classes are supported. Choose another column.",
+                f"At most {_MAX_CLASSES} classes are supported. Choose another column.",
             )
         return Outcome(column, "classes")
     if column.dtype == "int" and sorted(values) == [*range(min(values), max(values) + 1)]:
-        is_grade = column.distinct <= _MOST_GRADES and column.distinct**2 < column.known
+        is_grade = column.distinct <= _MAX_GRADES and column.distinct**2 < column.known
         return Outcome(column, "classes" if is_grade else "value")
     if column.dtype in ("int", "float"):
         return Outcome(column, "value")
@@ -143,7 +143,7 @@ def _usual_outcome(column: Column) -> Outcome:
     )
 
 
-def _happened(column: Column, values: list[Any]) -> Any:
+def _positive_class(column: Column, values: list[Any]) -> Any:
     """Picks the positive class: a word such as "yes", the larger number or the rarer string."""
     if column.dtype != "str":
         return max(values)

@@ -20,7 +20,7 @@ from tondo.app.starter.service.draft.measures import Ints
 from tondo.app.starter.service.draft.steps import Read
 from tondo.app.starter.service.draft.tables import Table
 
-_HARDLY, _MOST, _NEARLY_ALL = 0.2, 0.5, 0.9
+_LOW_OVERLAP, _MAJORITY, _NEARLY_ALL = 0.2, 0.5, 0.9
 _UNLIKELY = 0.01
 
 
@@ -51,22 +51,22 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
     if not count:
         return table
     times = [name for name in rows.compared if table.columns[name].dtype == "time"]
-    shares = {name: _share_of_copies(rows, name, successors) for name in (*rows.ids, *times)}
+    shares = {name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *times)}
     is_certain = table.name in guidance.drops_duplicates or any(
         _proves_copies(rows, name, share, count, is_event=is_main or bool(times))
         for name, share in shares.items()
     )
     if not is_certain:
         row_keys = [share for name, share in shares.items() if rows.is_unique_in_files(name)]
-        if row_keys and max(shares.values()) < _HARDLY:
+        if row_keys and max(shares.values()) < _LOW_OVERLAP:
             return table
-        likely = [name for name, share in shares.items() if share >= _MOST]
+        likely = [name for name, share in shares.items() if share >= _MAJORITY]
         if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
             return table
     _, first, second = _example(rows, successors)
-    problem = f"{_repeats(count, table)}, such as one of {first} in {second}"
+    problem = f"{_describe_repeats(count, table)}, such as one of {first} in {second}"
     if table.is_complete and (is_certain or guidance.confirms(f"{problem}. Are they copies?")):
-        return _keeping_last(rows, rows.compared, [*table.notes, f"{problem}. Each counts once."])
+        return _keep_last(rows, rows.compared, [*table.notes, f"{problem}. Each counts once."])
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove the copies"
     return table.with_note(
         f"Check: {problem}, and every copy counts. If the files overlap, counts, sums and the "
@@ -74,7 +74,7 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
     )
 
 
-def _share_of_copies(rows: FileRows, name: str, successors: Ints) -> float:
+def _duplicate_fraction(rows: FileRows, name: str, successors: Ints) -> float:
     """Returns the fraction of exact copies among rows whose id or time recurs in a later file."""
     is_known = np.asarray(rows.table.columns[name].values.is_valid())
     shared = int((rows.repeated([name]) & is_known).sum())
@@ -86,14 +86,14 @@ def _share_of_copies(rows: FileRows, name: str, successors: Ints) -> float:
 def _proves_copies(rows: FileRows, name: str, share: float, count: int, *, is_event: bool) -> bool:
     """Whether equal rows with this id or time are one row, and not two that look alike."""
     is_row_id = name in rows.ids and rows.is_unique_in_files(name)
-    if share < (_MOST if is_row_id else _NEARLY_ALL):
+    if share < (_MAJORITY if is_row_id else _NEARLY_ALL):
         return False
     if is_row_id and is_own_key(name, rows.table.name):
         return True
     if rows.chance([each for each in rows.compared if each != name]) ** count > _UNLIKELY:
         return False
     if is_row_id:  # without a time, it may be the same payment in each month
-        return is_event or count < _MOST * sum(rows.table.file_rows[:-1])
+        return is_event or count < _MAJORITY * sum(rows.table.file_rows[:-1])
     return not rows.are_equal_by_chance(name) and (is_event or not names_an_entity(name))
 
 
@@ -111,14 +111,15 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
         is_revised = (successors >= 0) & ~rows.repeated(compared)
         if not is_revised.any():
             continue
-        if (successors >= 0).sum() < _MOST * rows.repeated([name]).sum():
+        if (successors >= 0).sum() < _MAJORITY * rows.repeated([name]).sum():
             continue  # the id comes back at other times
         row, first, second = _example(rows, np.where(is_revised, successors, -1))
         pair = [row, successors[row]]
         differing = [n for n in compared if np.ptp(rows.codes([n])[pair])]
         value = as_key(rows.table.columns[name]).values[row].as_py()
         problem = (
-            f"{_repeats(int(is_revised.sum()), table)} with other values: {name} {value} has "
+            f"{_describe_repeats(int(is_revised.sum()), table)} with other values: {name} "
+            f"{value} has "
             f"another {differing[0]} in {second} than in {first}"
         )
         # A list of entities has no use for two rows, unless a time says when each one held.
@@ -127,7 +128,7 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
         question = f"{problem}. Should only the row from the last file count?"
         if table.is_complete and (is_list or guidance.confirms(question)):
             note = f"Check: {problem}. Only the row from the last file, here {second}, counts."
-            return _keeping_last(rows, [name, time] if time else [name], [*table.notes, note])
+            return _keep_last(rows, [name, time] if time else [name], [*table.notes, note])
         return table.with_note(
             f"Check: {problem}. Both rows count. If one corrects the other, counts, sums and the "
             "score are wrong: remove the outdated rows from the files.",
@@ -135,7 +136,7 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
     return table
 
 
-def _keeping_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Table:
+def _keep_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Table:
     table, indices = rows.table, np.flatnonzero(~rows.repeated(names))
     change = "has each row once, although its files overlap"
     steps = [replace(step, same=tuple(names)) for step in table.steps if isinstance(step, Read)]
@@ -150,6 +151,6 @@ def _example(rows: FileRows, successors: Ints) -> tuple[int, str, str]:
     return row, rows.file_name(row), rows.file_name(successors[row])
 
 
-def _repeats(count: int, table: Table) -> str:
+def _describe_repeats(count: int, table: Table) -> str:
     rows = "1 row" if count == 1 else f"{count:,} rows"
     return f"{table.name} repeats {rows} of earlier files"

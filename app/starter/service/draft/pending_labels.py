@@ -9,10 +9,10 @@ import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.choices import Choices
 
-_NEWEST = 0.25
-_FEWEST_ROWS = 10
+_RECENT_FRACTION = 0.25
+_MIN_ROWS = 10
 """Fewer rows may all be among the newest by chance."""
-_EXPECTED = 20
+_MIN_EXPECTED_ROWS = 20
 """How many rows of the other class must be missing at the end for a warning."""
 
 
@@ -29,9 +29,9 @@ def pending_label_notes(choices: Choices) -> Iterator[str]:
 
 def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
     classes = rows.group_by("label").aggregate([("time", "min"), ("time", "count")])
-    cutoff = pc.quantile(rows["time"], 1 - _NEWEST)[0].as_py()
+    cutoff = pc.quantile(rows["time"], 1 - _RECENT_FRACTION)[0].as_py()
     for group in classes.sort_by("label").to_pylist():
-        if group["time_count"] >= _FEWEST_ROWS and group["time_min"] > cutoff:
+        if group["time_count"] >= _MIN_ROWS and group["time_min"] > cutoff:
             yield (
                 f"Check: {name} is {group['label']!r} only in {group['time_count']:,} of the "
                 "newest rows. If that means that the outcome is not known yet, empty those cells, "
@@ -45,7 +45,7 @@ def _uniform_end_notes(name: str, newest_first: pa.Table) -> Iterator[str]:
     labels, times = newest_first["label"], newest_first["time"]
     others = times.filter(pc.not_equal(labels, labels[0]))
     count = len(times.filter(pc.greater(times, others[0]))) if len(others) else 0
-    if count * len(others) >= _EXPECTED * (len(times) - count):
+    if count * len(others) >= _MIN_EXPECTED_ROWS * (len(times) - count):
         yield (
             f"Check: {name} is {labels[0].as_py()!r} in all of the newest {count:,} rows. If their "
             "outcome is not known yet, empty those cells, and run init again."

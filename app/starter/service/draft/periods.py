@@ -14,7 +14,7 @@ from tondo.features.durations import DAY, SECOND
 
 _VALIDATE, _TEST = 0.7, 0.85
 """The quantiles of the event time at which the validation and test periods start."""
-_LEAST_TRAINING = 0.4
+_MIN_TRAINING_FRACTION = 0.4
 """The minimum fraction of rows that must remain for training after gaps are applied."""
 
 
@@ -48,7 +48,7 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
 def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
     """Checks whether enough training rows remain with this gap between the periods."""
     training_end = find_periods(time, outcome, gap).validate - gap
-    return bool((labeled_times(time, outcome) < training_end).mean() >= _LEAST_TRAINING)
+    return bool((labeled_times(time, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION)
 
 
 def labeled_times(time: Column, outcome: Outcome) -> Ints:

@@ -37,7 +37,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.reading.format import Format
 from tondo.training.package.arrays import Floats
 
-_MOST_VALUES = 8
+_MAX_VALUES = 8
 """The maximum cardinality of a string column that gets a count per value."""
 
 
@@ -100,12 +100,12 @@ def without_later_rows(table: Table, time: str, other: Table, other_time: str, j
 
 def counted_values(column: Column) -> list[str]:
     """The values of a text column if they are few enough to be counted separately."""
-    if column.dtype != "str" or not 1 < column.distinct <= min(_MOST_VALUES, column.known // 5):
+    if column.dtype != "str" or not 1 < column.distinct <= min(_MAX_VALUES, column.known // 5):
         return []
     return sorted(column.values.unique().drop_null().to_pylist())
 
 
-def summarised(name: str, table: Table) -> str:
+def summary_source_column(name: str, table: Table) -> str:
     """Returns the source column of a summary column, or "" for the row count."""
     return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
 

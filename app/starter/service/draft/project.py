@@ -21,7 +21,7 @@ from tondo.app.starter.service.draft.duplicates import without_duplicates
 from tondo.app.starter.service.draft.early_rows import mixed_zone_notes
 from tondo.app.starter.service.draft.file_names import file_name_notes
 from tondo.app.starter.service.draft.future_times import future_notes
-from tondo.app.starter.service.draft.guidance import Ask, listed, no_answer, read_guidance
+from tondo.app.starter.service.draft.guidance import Ask, no_answer, read_guidance, split_names
 from tondo.app.starter.service.draft.key_options import with_key_options
 from tondo.app.starter.service.draft.label_options import with_blanks_as_no
 from tondo.app.starter.service.draft.open_periods import with_period_starts
@@ -45,7 +45,7 @@ from tondo.app.starter.service.gitignore import write_gitignore
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
 
-_ANSWERS = {
+_OUTPUT_DESCRIPTIONS = {
     "probability": "The probability that {} is {}",
     "classes": "Which {} it is",
     "value": "The value of {}",
@@ -84,25 +84,30 @@ def draft_project(
 
     Raises BadInput or NotFound, and then writes nothing.
     """
-    times = [text for text in _several(time) if text]
-    codes = listed(_several(ids))
+    times = [text for text in _as_sequence(time) if text]
+    codes = split_names(_as_sequence(ids))
     tables = read_tables(data, format, named_columns(times), predict, codes)
     # Before the project is written, as it may be inside a folder of the data.
     paths = [file for table in tables for file in table.files]
-    file_notes = [*unread_file_notes(data, paths), *_idle_option_notes(format, paths, tables)]
-    main, label = find_column(tables, predict or _asked(tables, ask), "--predict")
+    file_notes = [*unread_file_notes(data, paths), *_unused_option_notes(format, paths, tables)]
+    main, label = find_column(tables, predict or _prompt_for_label(tables, ask), "--predict")
     predicted = main.name, label.name
     guidance = read_guidance(
-        tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
+        tables,
+        predicted,
+        key=_as_sequence(key),
+        link=_as_sequence(link),
+        keep=_as_sequence(keep),
+        ask=ask,
     )
     guidance = replace(guidance, answer=answer)
     guidance = with_key_options(
         guidance,
         tables,
         predicted,
-        within=_several(within),
-        ids=_several(ids),
-        duplicates=_several(duplicates),
+        within=_as_sequence(within),
+        ids=_as_sequence(ids),
+        duplicates=_as_sequence(duplicates),
     )
     originals = tables
     tables = with_ids_per_file(tables, predicted, guidance)
@@ -139,13 +144,13 @@ def draft_project(
         table.copy_to(folder / RAW)
     used = [table for table in tables if table.name not in choices.unused]
     lines = [
-        *_decided(choices),
+        *_decision_notes(choices),
         *(() if answer else answer_notes(choices.outcome)),
         *pending_label_notes(choices),
         *_incomplete_rows(choices),
         *dict.fromkeys(coverage_notes(choices)),
         *file_notes,
-        *_unread(tables),
+        *_reading_notes(tables),
         *(note for t in used for note in total_notes(t)),
         *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
         *(note for t in used for note in revised_row_notes(t, is_main=t.name == main.name)),
@@ -161,7 +166,7 @@ def draft_project(
     return lines
 
 
-def _idle_option_notes(
+def _unused_option_notes(
     format: Format, paths: Sequence[Path], tables: Sequence[Table]
 ) -> Iterator[str]:
     kinds = {data_file(path).kind for path in paths}
@@ -198,11 +203,11 @@ def _require_plain_sources(choices: Choices) -> None:
             )
 
 
-def _several(option: str | Sequence[str]) -> Sequence[str]:
+def _as_sequence(option: str | Sequence[str]) -> Sequence[str]:
     return [option] if isinstance(option, str) else option
 
 
-def _asked(tables: Sequence[Table], ask: Ask) -> str:
+def _prompt_for_label(tables: Sequence[Table], ask: Ask) -> str:
     columns = [
         name if len(tables) == 1 else f"{table.name}.{name}"
         for table in tables
@@ -218,10 +223,10 @@ def _asked(tables: Sequence[Table], ask: Ask) -> str:
 def question(outcome: Outcome) -> str:
     """Returns a short description of what the model predicts."""
     happened = "true" if outcome.happened is None else outcome.happened
-    return f"{_ANSWERS[outcome.answer].format(outcome.column.name, happened)}."
+    return f"{_OUTPUT_DESCRIPTIONS[outcome.answer].format(outcome.column.name, happened)}."
 
 
-def _decided(choices: Choices) -> Iterator[str]:
+def _decision_notes(choices: Choices) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
     yield f"{word(outcome.column.name)}: {question(outcome)} Trained on {main.name}."
     if choices.time:
@@ -266,7 +271,7 @@ def _incomplete_rows(choices: Choices) -> Iterator[str]:
         yield gap_note(choices.main.columns[choices.time], choices.outcome, choices.gap)
 
 
-def _unread(tables: Sequence[Table]) -> Iterator[str]:
+def _reading_notes(tables: Sequence[Table]) -> Iterator[str]:
     for table in tables:
         if not table.is_complete:
             yield (

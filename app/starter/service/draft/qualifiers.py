@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.choices import Choices
-from tondo.app.starter.service.draft.findings import MOSTLY, listed
+from tondo.app.starter.service.draft.findings import MOSTLY, format_examples
 from tondo.app.starter.service.draft.ids import is_named_id
 from tondo.app.starter.service.draft.measures import is_number, key_codes, numbers
 from tondo.app.starter.service.draft.tables import Column, Table
@@ -39,7 +39,7 @@ _CENSORED_NAME = re.compile(r"(is_)?(cens|censor|censored|event|observed|dead|de
 _SURVIVAL_NAME = re.compile(r"f?u?time|.*surviv.*|(time|days|months)_to_.*")
 _FUTURE_NAME = re.compile(r"(^|_)(next|future|following|subsequent)(_|$)")
 _DATED_NAME = re.compile(r"(?<!\d)((?:19|20)\d\d)(?:\d\d)?(?!\d)")
-_MOST_VALUES, _FEWEST_STEPS = 200, 50
+_MAX_VALUES, _MIN_STEPS = 200, 50
 
 
 def qualifier_notes(choices: Choices, tables: Sequence[Table]) -> Iterator[str]:
@@ -49,7 +49,7 @@ def qualifier_notes(choices: Choices, tables: Sequence[Table]) -> Iterator[str]:
         is_main = table.name == main.name
         amounts = [n for n, c in table.columns.items() if _is_quantity(c)]
         for name, column in table.columns.items():
-            if 1 < column.distinct <= _MOST_VALUES and not (is_main and name == label.name):
+            if 1 < column.distinct <= _MAX_VALUES and not (is_main and name == label.name):
                 yield from _zone_notes(table, column, tables)
                 if amounts and name not in amounts and column.is_key:
                     yield from _amount_notes(table, column, is_main=is_main)
@@ -64,7 +64,7 @@ def _is_quantity(column: Column) -> bool:
     return is_number(column) and column.distinct > 2 and not is_named_id(column)
 
 
-def _matching(column: Column, pattern: str) -> list[str]:
+def _matching_values(column: Column, pattern: str) -> list[str]:
     if column.dtype != "str":
         return []
     texts = column.values.drop_null().unique()
@@ -74,24 +74,25 @@ def _matching(column: Column, pattern: str) -> list[str]:
 def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[str]:
     prefix = f"Check: the numbers of {table.name} are used as they are, whatever its {column.name}"
     is_named = _UNIT_NAME.search(column.name) and (column.dtype == "str" or is_named_id(column))
-    if is_named or len(_matching(column, _UNIT)) >= max(2, column.distinct / 2):
+    if is_named or len(_matching_values(column, _UNIT)) >= max(2, column.distinct / 2):
         values = [str(value) for value in column.values.drop_null().unique().to_pylist()]
         yield (
-            f"{prefix} is ({listed(values)}). If that is their unit, sums, means and scores mix "
+            f"{prefix} is ({format_examples(values)}). If that is their unit, sums, means "
+            "and scores mix "
             "units: convert them to one, and run init again."
         )
     if is_main:  # the model sees the kind of its own row
         return
     for patterns in _DIRECTIONS:
-        plus, minus = (_matching(column, pattern) for pattern in patterns)
+        plus, minus = (_matching_values(column, pattern) for pattern in patterns)
         if plus and minus:
             yield f"{prefix} is. For net sums, {plus[0]!r} and {minus[0]!r} need opposite signs."
-    if void := _matching(column, _VOID):
+    if void := _matching_values(column, _VOID):
         yield f"{prefix} is. To exclude the {void[0]!r} rows, remove them from the file."
 
 
 def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterator[str]:
-    is_zone = _ZONE_NAME.search(column.name) or _matching(column, _ZONE)[1:]
+    is_zone = _ZONE_NAME.search(column.name) or _matching_values(column, _ZONE)[1:]
     if is_zone and any("time" in each.schema().values() for each in tables):
         yield (
             f"Check: {table.name}.{column.name} seems to be a time zone, but times and calendar "
@@ -128,7 +129,8 @@ def _future_name_notes(choices: Choices) -> Iterator[str]:
     ]
     if names:
         yield (
-            f"Check: by name, {listed(names)} may describe a time after {choices.time}. If so, "
+            f"Check: by name, {format_examples(names)} may describe a time after "
+            f"{choices.time}. If so, "
             "the score is too high: remove such features from definitions.py."
         )
 
@@ -141,7 +143,7 @@ def _counter_notes(history: History) -> Iterator[str]:
     for name in history.numbers:
         steps = np.diff(numbers(table.columns[name])[order])[is_same_key]
         rises, falls = (steps > 0).sum(), (steps < 0).sum()
-        if rises >= max(_FEWEST_STEPS, 20 * falls, (1 - MOSTLY) * len(steps)):
+        if rises >= max(_MIN_STEPS, 20 * falls, (1 - MOSTLY) * len(steps)):
             yield (
                 f"Check: {table.name}.{name} seems to be a running total, so its sum is not the "
                 "amount per period. To use that, add a column with the increments."

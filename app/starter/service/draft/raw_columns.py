@@ -17,11 +17,11 @@ from tondo.features.reading.casts import kind_of
 from tondo.features.reading.column import UNCLEAR
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import is_index, plain
+from tondo.features.reading.names import is_index, normalize_name
 from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import open_file, pieces_of
+from tondo.features.reading.table import open_file, read_pieces
 
-MOST_ROWS, MOST_BYTES = 500_000, 1 << 30
+MAX_ROWS, MAX_BYTES = 500_000, 1 << 30
 """Reading stops when a table has both this many rows and this size in memory.
 
 Links, sums and split dates need all rows to be exact. Ingestion still loads every row.
@@ -72,7 +72,7 @@ class RawColumn:
         texts = [part.texts for part in self.parts]
         return texts[0] if len(texts) == 1 else pa.concat_arrays(texts)
 
-    def place_of(self, text: str) -> str:
+    def location_of(self, text: str) -> str:
         """Returns the file and row where a value first occurs."""
         for part in self.parts:
             if (index := pc.index(part.texts, text).as_py()) >= 0:
@@ -116,13 +116,13 @@ def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
                 columns.setdefault(name, RawColumn(name, name)).files.append(file)
         if is_full or not headers:
             continue
-        for piece in pieces_of(reader, list(headers.values())):
+        for piece in read_pieces(reader, list(headers.values())):
             for name, header in headers.items():
                 columns[name].add(file, piece, piece.columns[header])
             for name in file.folders.keys() - headers.keys():
                 columns[name].add(file, piece, [file.folders[name]] * piece.rows)
             rows += piece.rows
-            is_full = rows >= MOST_ROWS and sum(c.nbytes for c in columns.values()) >= MOST_BYTES
+            is_full = rows >= MAX_ROWS and sum(c.nbytes for c in columns.values()) >= MAX_BYTES
             if is_full:
                 break
     return list(columns.values())
@@ -152,4 +152,4 @@ def _headers(
 
 
 def _name(header: str) -> str:
-    return plain(unicodedata.normalize("NFC", header))
+    return normalize_name(unicodedata.normalize("NFC", header))

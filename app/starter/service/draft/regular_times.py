@@ -11,20 +11,20 @@ from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 _UNITS = {"day": DAY, "hour": HOUR, "minute": MINUTE, "second": SECOND}
 _DAYS = {"": 0, "day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}
 _GRIDS = {"hours": HOUR, **{f"{n} minutes": n * MINUTE for n in (30, 15, 10, 5)}, "minutes": MINUTE}
-_FEWEST_TIMES = 3
-_RARE, _MOST = 0.1, 0.8
+_MIN_TIMES = 3
+_RARE, _MIN_REGULAR_FRACTION = 0.1, 0.8
 _TOLERANCE = 0.2
 """The allowed relative variation in period length, as between first business days."""
 
 
 def regular_time_note(table: str, stamps: Column, predictions: Column, period: str) -> str:
     """A warning if the stamps are further apart than ``period``, by which rows are delayed."""
-    starts = _without_strays(stamps.times)
-    if len(starts) < _FEWEST_TIMES:
+    starts = _drop_rare_times(stamps.times)
+    if len(starts) < _MIN_TIMES:
         return ""
     gaps, delay = np.diff(starts), _DAYS[period] * DAY
     spacing = float(np.median(gaps))
-    is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MOST
+    is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MIN_REGULAR_FRACTION
     if not is_regular or spacing < max(SECOND, (1 + _TOLERANCE) * delay):
         return "" if period else _rounding_note(table, stamps, predictions)
     ages = predictions.times - starts[np.searchsorted(starts, predictions.times, "right") - 1]
@@ -44,8 +44,10 @@ def _rounding_note(table: str, stamps: Column, predictions: Column) -> str:
     """Returns a warning if timestamps appear rounded, even when most periods have no row."""
     for length, size in _GRIDS.items():
         offsets, counts = np.unique(stamps.times % size, return_counts=True)
-        if counts.max() >= max(_FEWEST_TIMES, _MOST * len(stamps.times)):
-            if (predictions.times % size == offsets[counts.argmax()]).mean() >= _MOST:
+        if counts.max() >= max(_MIN_TIMES, _MIN_REGULAR_FRACTION * len(stamps.times)):
+            if (
+                predictions.times % size == offsets[counts.argmax()]
+            ).mean() >= _MIN_REGULAR_FRACTION:
                 return ""
             return (
                 f"Check: {table}.{stamps.name} is rounded to {length}. If it is rounded down, "
@@ -55,7 +57,7 @@ def _rounding_note(table: str, stamps: Column, predictions: Column) -> str:
     return ""
 
 
-def _without_strays(times: Ints) -> Ints:
+def _drop_rare_times(times: Ints) -> Ints:
     """The sorted, distinct times, except those with far fewer rows than is usual."""
     if not len(times):
         return times

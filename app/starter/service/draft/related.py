@@ -21,9 +21,9 @@ from tondo.app.starter.service.draft.event_times import (
     is_latest,
     is_update_time,
     is_validity_time,
+    late_time_reason,
     later_share,
     latest_flags,
-    often_later,
 )
 from tondo.app.starter.service.draft.ids import is_category
 from tondo.app.starter.service.draft.key_names import is_own_key
@@ -48,8 +48,8 @@ from tondo.app.starter.service.draft.preparing import (
     Join,
     columns_of,
     counted_values,
-    summarised,
     summary,
+    summary_source_column,
     unused_name,
     with_period_end,
     without_later_rows,
@@ -69,24 +69,24 @@ from tondo.app.starter.service.draft.version_conflicts import expiry_note, versi
 from tondo.app.starter.service.draft.views import Facts, History, fitting_windows, usual_window
 from tondo.features.durations import DAY
 from tondo.features.system.clock import SystemClock
-from tondo.training.leaks import TOO_GOOD
+from tondo.training.leaks import LEAK_THRESHOLD
 
 _FEW, _NEARLY_ALL = 0.02, 0.98
-_MOST_AGGREGATED, _MOST_ENTITIES = 12, 4
-_ENOUGH = 20
+_MAX_AGGREGATED, _MAX_ENTITIES = 12, 4
+_MIN_EXPECTED = 20
 """The expected class count above which a near-total absence is not due to chance."""
-_AS_GOOD_AS_THE_OUTCOME = 0.999
+_NEAR_PERFECT_FIT = 0.999
 _TOTAL = re.compile(
     r"lifetime|cumul|total|to_date|so_far"
     r"|(^|_)(c?ltv|clv|ytd|sum|count|cnt|num|n|avg|average|mean|spent|spend|revenue|balance)(_|$)"
 )
 
 
-class _Unusable(Exception):
+class _UnusableTable(Exception):
     """Raised when a table cannot be used through a join. The message gives the reason."""
 
 
-class Related:
+class LinkedViews:
     """Builds views for linked tables and records why any table is unusable.
 
     ``looked_up`` holds each fact's values for the evidence rows. Raises BadInput if a table that
@@ -117,7 +117,7 @@ class Related:
             for join in joins:
                 try:
                     self._add(routes.tables[name], join)
-                except _Unusable as reason:
+                except _UnusableTable as reason:
                     reasons[join] = str(reason)
             if reasons.keys() == set(joins):
                 routes.unused[name] = reasons[joins[0]]
@@ -189,7 +189,9 @@ class Related:
             )
             self._add_row(table, join, time)
         elif is_end_of_validity(time):
-            raise _Unusable(f"its rows have {time}, but no start. Add a column such as valid_from")
+            raise _UnusableTable(
+                f"its rows have {time}, but no start. Add a column such as valid_from"
+            )
         elif time:
             self._add_events(table, join, time)
         else:
@@ -254,12 +256,12 @@ class Related:
         else:
             del late[time]
             if is_main_key:
-                table, time = self._known_at_period_end(table, join, time)
+                table, time = self._shift_to_period_end(table, join, time)
             rows = self._past(table, join, time).latest()
             self._require_earlier(rows >= 0, table, join, time)
             if not is_main_key:
                 self._require_not_final(rows >= 0, table, time)
-        reasons = {n: often_later(n, self._time) for n in late if late[n] > _FEW}
+        reasons = {n: late_time_reason(n, self._time) for n in late if late[n] > _FEW}
         for later in [*reasons]:
             flags = companions(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
@@ -310,8 +312,10 @@ class Related:
         if outcome.answer == "probability":
             classes = np.column_stack([classes[:, 0], 1 - classes[:, 0]])
         expected = classes.mean(axis=0) * has_happened.sum()
-        if ((expected >= _ENOUGH) & (classes[has_happened].sum(axis=0) <= _FEW * expected)).any():
-            self._require_kept(
+        if (
+            (expected >= _MIN_EXPECTED) & (classes[has_happened].sum(axis=0) <= _FEW * expected)
+        ).any():
+            self._reject_unless_kept(
                 table,
                 f"one value of {outcome.column.name} rarely occurs after its {time}, so that time "
                 "seems to be set afterwards",
@@ -336,7 +340,7 @@ class Related:
         times = numbers(take(main.columns[self._time], owners))
         entities = [c for n, c in table.columns.items() if routes.is_id(table.name, n)]
         entities += [take(c, owners) for n, c in main.columns.items() if routes.is_id(main.name, n)]
-        entities = [each for each in entities if each.distinct <= each.known / 3][:_MOST_ENTITIES]
+        entities = [each for each in entities if each.distinct <= each.known / 3][:_MAX_ENTITIES]
         # A match has a row for each team, so both the first and the last row are tried.
         backward = np.arange(table.rows)[::-1]
         first = matching_rows(self._keys(join), [take(key, backward) for key in keys])
@@ -361,7 +365,7 @@ class Related:
             if self._screening.keeps(table.name, name):
                 continue
             reason = f"its rows seem to be written after their {self._time}: {reason}"
-            self._require_kept(table, reason)
+            self._reject_unless_kept(table, reason)
             return
         self._screening.note(
             f"Check: rows of {table.name} count as known at {self._time}, as their {time} is not "
@@ -396,7 +400,7 @@ class Related:
                     f"--keep {self._screening.label(table.name, name)}"
                 )
             if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
-                reasons.setdefault(name, often_later(name, self._time))
+                reasons.setdefault(name, late_time_reason(name, self._time))
         self._add_facts(table, join, validity.start, rows, reasons)
         for note in version_conflict_notes(table, join.other_columns, validity):
             self._screening.note(note)
@@ -408,7 +412,7 @@ class Related:
     def _add_summary(self, table: Table, join: Join, time: str = "") -> None:
         """Adds per-key totals. With ``time``, skips rows that are later than their parent row."""
         if not table.is_complete:
-            raise _Unusable(TOO_LARGE)
+            raise _UnusableTable(TOO_LARGE)
         keys = join.other_columns
         names = self._without_factors(table, join, self._routes.values(table.name))
         counted = table
@@ -421,7 +425,7 @@ class Related:
         self._summaries[table.name, keys] = totals
         self._routes.tables[totals.name] = totals
         for name in totals.columns:
-            origin = table.name, summarised(name, table)
+            origin = table.name, summary_source_column(name, table)
             self._routes.origins[totals.name, name] = self._routes.origins.get(origin, origin)
         self._add_facts(totals, join, "", self._matches(totals, join), {}, source=table)
         self._routes.merged[table.name] = totals.name
@@ -434,12 +438,12 @@ class Related:
         if evidence.outcome.answer != "value":
             return list(names)
         ours, theirs = shared_codes(self._keys(join), columns_of(table, join.other_columns))
-        factors = [c for c in columns_of(table, names) if is_number(c)][:_MOST_AGGREGATED]
+        factors = [c for c in columns_of(table, names) if is_number(c)][:_MAX_AGGREGATED]
         values = {column.name: np.nan_to_num(numbers(column)) for column in factors}
         for a, b in itertools.combinations(values, 2):
             totals = np.bincount(theirs + 1, values[a] * values[b], count_groups(ours) + 1)
             fit = correlation(np.where(ours < 0, np.nan, totals[ours + 1]), evidence.outcomes[:, 0])
-            if fit > _AS_GOOD_AS_THE_OUTCOME:
+            if fit > _NEAR_PERFECT_FIT:
                 why = f"the sum of {a} times {b} determines {evidence.outcome.column.name}"
                 leaks = [each for each in (a, b) if self._screening.suspect(table.name, each, why)]
                 return [name for name in names if name not in leaks]
@@ -460,11 +464,13 @@ class Related:
         """
         screening, is_listed = self._screening, rows >= 0
         if not is_listed.any():
-            raise _Unusable(_no_match(join))
-        self._require_harmless(is_listed, source or table)
+            raise _UnusableTable(_no_match(join))
+        self._check_presence_leak(is_listed, source or table)
         if not (time or source) and self._evidence.implies_outcome(~is_listed):
             name = self._evidence.outcome.column.name  # as when former customers are deleted
-            self._require_kept(table, f"nearly all rows that it lacks have one value of {name}")
+            self._reject_unless_kept(
+                table, f"nearly all rows that it lacks have one value of {name}"
+            )
         names = [
             n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
         ]
@@ -489,14 +495,16 @@ class Related:
             for name in names
             if name not in forced and name not in reasons
             if screening.label(table.name, name) not in screening.suspects
-            if self._describes(table.columns[name], is_id=name in ids)
+            if self._is_descriptive(table.columns[name], is_id=name in ids)
         ]
         safe = forced | set(self._without_leaks(table, join, rows, candidates))
         # If one total of a column is a leak, its other totals are left out with it.
         safe -= {n for n in safe - forced if screening.label(table.name, n) in screening.suspects}
         values = {name: take(table.columns[name], rows) for name in names if name in safe}
         if not values and is_listed.mean() > _NEARLY_ALL:
-            raise _Unusable("it has only keys, names, constants and columns that were left out")
+            raise _UnusableTable(
+                "it has only keys, names, constants and columns that were left out"
+            )
         categories = [name for name in values if name in ids and values[name].dtype == "int"]
         self.looked_up |= {(len(self.facts), n): c for n, c in values.items() if n not in ids}
         self.facts.append(
@@ -511,7 +519,7 @@ class Related:
                 f"{self._main.name}; for the others, its features are empty."
             )
 
-    def _describes(self, column: Column, *, is_id: bool) -> bool:
+    def _is_descriptive(self, column: Column, *, is_id: bool) -> bool:
         """Checks whether a column describes an entity rather than just identifying it."""
         if "<" in column.dtype:
             return False
@@ -528,7 +536,7 @@ class Related:
         keys = columns_of(self._main, join.columns)
         groups = GroupOutcomes(self._evidence.outcome, keys)
         all_rows = matching_rows(keys, columns_of(table, join.other_columns))
-        limit = self._limit(is_earlier=not is_unique(self._main, join.columns))
+        limit = self._leak_threshold(is_earlier=not is_unique(self._main, join.columns))
         for column in columns_of(table, names):
             values = take(column, rows)
             reason = self._evidence.leak(values, limit=limit)
@@ -551,14 +559,14 @@ class Related:
             if not (reason and self._screening.suspect(table.name, column.name, reason)):
                 yield column.name
 
-    def _limit(self, *, is_earlier: bool) -> float:
+    def _leak_threshold(self, *, is_earlier: bool) -> float:
         """Returns the leak threshold.
 
         It is higher for earlier values in regression, since a list price or a previous reading can
         legitimately explain nearly all of the label.
         """
         is_quantity = self._evidence.outcome.answer == "value"
-        return _AS_GOOD_AS_THE_OUTCOME if is_earlier and is_quantity else TOO_GOOD
+        return _NEAR_PERFECT_FIT if is_earlier and is_quantity else LEAK_THRESHOLD
 
     def _add_events(self, table: Table, join: Join, time: str) -> None:
         past, keys = self._past(table, join, time), join.other_columns
@@ -573,15 +581,17 @@ class Related:
             self._require_written_before(table, join, time)
             self._add_summary(table, join, time)
             return
-        table, time = self._known_at_period_end(table, join, time)
+        table, time = self._shift_to_period_end(table, join, time)
         past = self._past(table, join, time)
         self._require_earlier(past.count() > 0, table, join, time)
         if not self._time:
-            self._require_harmless(past.count() > 0, table)
-        limit = self._limit(is_earlier=bool(self._time))
+            self._check_presence_leak(past.count() > 0, table)
+        limit = self._leak_threshold(is_earlier=bool(self._time))
         if (share := self._evidence.explained(past.count())) > limit:
-            self._require_kept(table, f"the number of its rows explains {share:.0%} of the outcome")
-        chosen = self._aggregated(table, latest_flags(table, keys, time), past, limit)
+            self._reject_unless_kept(
+                table, f"the number of its rows explains {share:.0%} of the outcome"
+            )
+        chosen = self._select_aggregates(table, latest_flags(table, keys, time), past, limit)
         if self._time:
             self._screening.note(recent_row_note(table.name, chosen, past, self._evidence))
         self.histories.append(
@@ -597,7 +607,7 @@ class Related:
         )
         self._note_missing_time(table)
 
-    def _aggregated(
+    def _select_aggregates(
         self, table: Table, flags: Sequence[str], past: Past, limit: float
     ) -> list[Column]:
         """Selects the most informative event columns to aggregate, excluding leaks."""
@@ -624,10 +634,10 @@ class Related:
             why = f"{column.name} alone explains {score:.0%} of the outcome"
             if not (score > limit and self._screening.suspect(table.name, column.name, why)):
                 scores[column.name] = score
-        best = sorted(scores, key=lambda name: -scores[name])[:_MOST_AGGREGATED]
+        best = sorted(scores, key=lambda name: -scores[name])[:_MAX_AGGREGATED]
         best += [name for name in scores if self._screening.keeps(table.name, name)]
         for name in (name for name in scores if name not in best):
-            why = f"only the {_MOST_AGGREGATED} most informative columns are aggregated"
+            why = f"only the {_MAX_AGGREGATED} most informative columns are aggregated"
             self._screening.leave_out(table.name, name, why)
         return [table.columns[name] for name in scores if name in best]
 
@@ -647,7 +657,7 @@ class Related:
         chance = 10 / len(today)
         return self._evidence.explained(today) > 3 * self._evidence.explained(yesterday) + chance
 
-    def _known_at_period_end(self, table: Table, join: Join, time: str) -> tuple[Table, str]:
+    def _shift_to_period_end(self, table: Table, join: Join, time: str) -> tuple[Table, str]:
         """Returns the table and its time column, moving date-only rows to their period's end.
 
         The totals of a day or a month are usually stamped with its start.
@@ -680,7 +690,7 @@ class Related:
         why = f"{time} does not say whether a row came before {self._time} in the same {period}"
         hint = f"If its rows are known when the {period} starts, add --keep {table.name}"
         if not table.is_complete:
-            raise _Unusable(f"{why}. {hint}")
+            raise _UnusableTable(f"{why}. {hint}")
         self._routes.changes.setdefault(table.name, []).append(
             f"has {name}, the end of the {period}, because {why}"
         )
@@ -690,26 +700,28 @@ class Related:
 
     def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
         if not (self._matches(table, join) >= 0).any():
-            raise _Unusable(_no_match(join))
+            raise _UnusableTable(_no_match(join))
         if has_past.sum() <= _FEW * (self._matches(table, join) >= 0).sum():
             amount = "almost none" if has_past.any() else "none"
-            raise _Unusable(
+            raise _UnusableTable(
                 f"{amount} of its rows would be known in time: {table.name}.{time} is not before "
                 f"{self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
             )
 
-    def _require_harmless(self, is_listed: Mask, table: Table) -> None:
+    def _check_presence_leak(self, is_listed: Mask, table: Table) -> None:
         """Rejects a table whose rows exist because of the outcome, such as refunds."""
         share = self._evidence.explained(is_listed.astype(np.float64))
-        if share > TOO_GOOD:
-            self._require_kept(table, f"having a row in it explains {share:.0%} of the outcome")
+        if share > LEAK_THRESHOLD:
+            self._reject_unless_kept(
+                table, f"having a row in it explains {share:.0%} of the outcome"
+            )
         elif self._evidence.implies_outcome(is_listed):
             name = self._evidence.outcome.column.name
-            self._require_kept(table, f"it only has rows for one value of {name}")
+            self._reject_unless_kept(table, f"it only has rows for one value of {name}")
 
-    def _require_kept(self, table: Table, reason: str) -> None:
+    def _reject_unless_kept(self, table: Table, reason: str) -> None:
         if not self._screening.keeps_table(table.name, reason):
-            raise _Unusable(f"{reason}. If it is known in advance, add --keep {table.name}")
+            raise _UnusableTable(f"{reason}. If it is known in advance, add --keep {table.name}")
 
     def _note_missing_time(self, table: Table) -> None:
         if not self._time:

@@ -46,7 +46,7 @@ def with_ids_per_file(
         if scopes - {FILE} or (not scopes and _is_explained(owner, columns, by_name)):
             continue
         issue = f"{key[1]} seems to restart in each file of {owner.name}"
-        restarts = suspects[key] or guidance.decides(f"{issue}. Are equal ids different things?")
+        restarts = suspects[key] or guidance.ask_yes_no(f"{issue}. Are equal ids different things?")
         if restarts is None:
             by_name[owner.name] = owner.with_note(
                 f"Check: {issue}, but equal ids are treated as the same entity. If they are not, "
@@ -55,7 +55,7 @@ def with_ids_per_file(
         elif restarts:
             for name, column in columns:
                 _require_same_files(by_name[name], column, owner, key[1])
-                by_name[name] = _prefixed(by_name[name], column)
+                by_name[name] = _prefix_column(by_name[name], column)
             example = by_name[owner.name].columns[key[1]].values.drop_null()[0]
             undo = (
                 "" if scopes else f" If equal ids are the same entity, add --within {label}=none."
@@ -123,7 +123,7 @@ def _require_same_files(table: Table, column: str, owner: Table, key: str) -> No
         )
 
 
-def _prefixed(table: Table, name: str) -> Table:
+def _prefix_column(table: Table, name: str) -> Table:
     ids, starts = as_key(table.columns[name]).values, np.cumsum([0, *table.file_rows])
     parts = [
         prefix_ids(pa.table({name: ids[start:end]}), name, label)

@@ -10,10 +10,10 @@ from tondo.app.starter.service.draft.event_times import event_time
 from tondo.app.starter.service.draft.file_rows import FileRows
 from tondo.app.starter.service.draft.ids import as_key, is_named_id
 from tondo.app.starter.service.draft.key_names import is_own_key
-from tondo.app.starter.service.draft.measures import Ints, combined, count_groups, key_codes
+from tondo.app.starter.service.draft.measures import Ints, combine_codes, count_groups, key_codes
 from tondo.app.starter.service.draft.tables import Table
 
-_MOST_CHANGED = 2
+_MAX_CHANGED_COLUMNS = 2
 """Rows that differ in more columns are more likely the lines of one order."""
 
 
@@ -34,7 +34,7 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
         if not is_primary and count_groups(codes) > column.distinct:
             continue  # it comes back at other times, as a customer does
         count, changed = _revisions(rows, codes)
-        if count and (is_primary or len(changed) <= _MOST_CHANGED):
+        if count and (is_primary or len(changed) <= _MAX_CHANGED_COLUMNS):
             yield (
                 f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the {column.name}"
                 f"{f' and {time}' if time else ''} of another row, but differ in "
@@ -47,7 +47,7 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
 def _revisions(rows: FileRows, codes: Ints) -> tuple[int, Sequence[str]]:
     """Returns the number of revised rows within files, and the columns that changed."""
     keyed = np.flatnonzero(codes >= 0)
-    groups = combined(codes[keyed], rows.files[keyed])
+    groups = combine_codes(codes[keyed], rows.files[keyed])
     _, first, inverse = np.unique(groups, return_index=True, return_inverse=True)
     is_revised, changed = np.zeros(len(keyed), bool), []
     for name in rows.table.columns if len(first) < len(keyed) else ():

@@ -9,7 +9,7 @@ from tondo.app.starter.service.draft.event_times import event_time, find_validit
 from tondo.app.starter.service.draft.further_links import repeats_key, unfollowed_links
 from tondo.app.starter.service.draft.guidance import ColumnName
 from tondo.app.starter.service.draft.ids import is_named_id, is_row_id
-from tondo.app.starter.service.draft.key_names import says_id, subject
+from tondo.app.starter.service.draft.key_names import is_id_name, subject
 from tondo.app.starter.service.draft.links import Link, Links
 from tondo.app.starter.service.draft.measures import (
     count_groups,
@@ -20,8 +20,8 @@ from tondo.app.starter.service.draft.measures import (
 from tondo.app.starter.service.draft.preparing import (
     Join,
     columns_of,
-    summarised,
     summary,
+    summary_source_column,
     unused_name,
     with_lookups,
 )
@@ -70,12 +70,12 @@ class Routes:
 
     def joins_in_use(self, unused: Collection[str]) -> Iterator[tuple[str, str, Join]]:
         """Yields (nearer table, farther table, join) for each join that leads to a used table."""
-        names = self.on_the_way_to(self.previous.keys() - set(unused))
+        names = self.tables_leading_to(self.previous.keys() - set(unused))
         for name in names:
             yield from ((self.previous[name], name, join) for join in self.steps[name])
         yield from (step for step in self.further if step[0] in names)
 
-    def on_the_way_to(self, tables: Collection[str]) -> list[str]:
+    def tables_leading_to(self, tables: Collection[str]) -> list[str]:
         """Returns the linked tables on the join paths to ``tables``, nearest first."""
         names = set(tables)
         for name in reversed(self.previous):
@@ -86,7 +86,7 @@ class Routes:
     def is_id(self, table: str, name: str) -> bool:
         """Checks whether a column is an identifier rather than a quantity."""
         column = self.tables[table].columns[name]
-        if self.origins.get((table, name), (table, name)) in self.kept and not says_id(name):
+        if self.origins.get((table, name), (table, name)) in self.kept and not is_id_name(name):
             return (table, name) in self.ids
         # In a table of a few rows, any measurement may be unique and consecutive.
         is_counter = column.known > 10 and is_row_id(column)
@@ -120,7 +120,7 @@ def find_routes(
     """Follows the best chain of links from the table ``main`` to each of the others."""
     routes = Routes({table.name: table for table in tables}, set(ids), kept=kept)
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
-    previous = routes.previous = _previous(routes.tables, main, links)
+    previous = routes.previous = _find_predecessors(routes.tables, main, links)
     joins = {
         name: _joins(routes.tables[before], routes.tables[name], links)
         for name, before in previous.items()
@@ -142,7 +142,7 @@ def find_routes(
     _merge_all(routes, main, links, lookups)
     for name in distant:
         if name not in routes.merged and name not in routes.unused:
-            _pass_keys(routes, name, previous[name], joins[name])
+            _inherit_keys(routes, name, previous[name], joins[name])
     return routes
 
 
@@ -202,7 +202,7 @@ def _follow(routes: Routes, link: Link, links: Links) -> None:
         routes.followed += [((into, ours), (name, theirs)) for ours, theirs in join.pairs]
 
 
-def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
+def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
     """Maps each linked table to its predecessor, in traversal order.
 
     A link with ``main`` comes first, then one that the user named. A link that repeats on both
@@ -280,7 +280,7 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
         routes.unused[name] = TOO_LARGE
         return
     if not is_lookup and time_of_events(other):
-        routes.unused[name] = _too_far(name, into)
+        routes.unused[name] = _many_to_many_reason(name, into)
         return
     for join in joins:
         if is_lookup and not is_unique(other, join.other_columns):
@@ -307,7 +307,7 @@ def _add_columns(
     for old in names:
         new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
         added[new] = old
-        origin = name, old if is_lookup else summarised(old, other)
+        origin = name, old if is_lookup else summary_source_column(old, other)
         routes.origins[into, new] = routes.origins.get(origin, origin)
     if added:
         routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
@@ -315,7 +315,7 @@ def _add_columns(
     return bool(added)
 
 
-def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
+def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
     """Copies the parent's keys into a table, plus the parent's time if the table has none."""
     parent_table, table = routes.tables[parent], routes.tables[name]
     joins = [join for join in joins if is_unique(parent_table, join.columns)]
@@ -323,7 +323,9 @@ def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) ->
         routes.unused[name] = f"it is reached through {parent}, which is not used"
         return
     if not joins or parent not in routes.joins:
-        routes.unused[name] = _repeated_keys(table, routes.steps[name][0]) or _too_far(name, parent)
+        routes.unused[name] = _repeated_keys(table, routes.steps[name][0]) or _many_to_many_reason(
+            name, parent
+        )
         return
     if not (parent_table.is_complete and table.is_complete):
         routes.unused[name] = TOO_LARGE
@@ -367,7 +369,7 @@ def _repeated_keys(table: Table, join: Join) -> str:
     return f"its {keys} is repeated or empty in {repeats:,} of its rows. Keep one row for each"
 
 
-def _too_far(name: str, through: str) -> str:
+def _many_to_many_reason(name: str, through: str) -> str:
     return (
         f"it is reached through {through}, and a row there has many rows in {name} that other "
         "rows share. Add its key to the table that has the column to predict"

@@ -12,8 +12,8 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 from tondo.training.package.arrays import Floats
 
-_EARLIEST_ROWS, _SAMPLE, _FEWEST_CHANGES = 200_000, 3_000, 30
-_MOST_KEYS, _MOST_CLASSES = 8, 3
+_EARLIEST_ROWS, _SAMPLE, _MIN_CHANGES = 200_000, 3_000, 30
+_MAX_KEYS, _MAX_CLASSES = 8, 3
 _LENGTHS = (*range(2, 16), 20, 21, 24, 25, 28, 30, 50, 52, 60, 90, 100, _SAMPLE)
 _WINDOWS = (HOUR, *(days * DAY for days in (1, 3, 7, 14, 28, 30, 60, 90, 180, 365)))
 _DECAYS = (0.3, 0.5, 0.7, 0.8, 0.9, 0.95)
@@ -34,7 +34,7 @@ def without_running_outcomes(
     groups = [n for n in names if table.columns[n].is_key]
     groups = [n for n in groups if table.columns[n].distinct <= table.rows / 2]
     groups.sort(key=lambda name: (name not in ids, is_number(table.columns[name])))
-    keys = [ids.get(name, (name,)) for name in groups[:_MOST_KEYS]]
+    keys = [ids.get(name, (name,)) for name in groups[:_MAX_KEYS]]
     keys += [tuple(groups[:2]), ()]
     outcomes = screening.evidence.outcome.numbers()
     matches = sorted(_matches(table, candidates, time, keys, outcomes), reverse=True)
@@ -62,7 +62,7 @@ def _matches(
         rows = labeled[codes[labeled] >= 0]
         rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE]
         repeats = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
-        for labels in outcomes[rows].T[:_MOST_CLASSES] if len(repeats) else ():
+        for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeats) else ():
             aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
             for column in columns:
                 misfit = _best_misfit(numbers(take(column, rows)), aggregates, labels, repeats)
@@ -95,9 +95,9 @@ def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
 def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
     """Returns the closest aggregate's misfit, or 1 if a leak-free baseline fits about as well."""
     rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
-    if np.count_nonzero(values[rows] - values[rows - 1]) < _FEWEST_CHANGES:
+    if np.count_nonzero(values[rows] - values[rows - 1]) < _MIN_CHANGES:
         return 1.0
-    close = aggregates[:, _unexplained(values[rows], aggregates[rows]) < _SIMILAR]
+    close = aggregates[:, _residual_variance(values[rows], aggregates[rows]) < _SIMILAR]
     if not close.size:
         return 1.0
     # A good predictor resembles the label itself, and a proper history is one row behind.
@@ -108,11 +108,11 @@ def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: In
 
 def _misfit(values: Floats, guesses: Floats, rows: Ints) -> float:
     """Returns the best misfit over both levels and changes; levels alone match too easily."""
-    changes = _unexplained(values[rows] - values[rows - 1], guesses[rows] - guesses[rows - 1])
-    return float(np.maximum(changes, _unexplained(values[rows], guesses[rows])).min())
+    changes = _residual_variance(values[rows] - values[rows - 1], guesses[rows] - guesses[rows - 1])
+    return float(np.maximum(changes, _residual_variance(values[rows], guesses[rows])).min())
 
 
-def _unexplained(values: Floats, guesses: Floats) -> Floats:
+def _residual_variance(values: Floats, guesses: Floats) -> Floats:
     """One minus the squared correlation with each column of guesses."""
     values, guesses = values - values.mean(), guesses - guesses.mean(axis=0)
     scales = (values @ values) * np.einsum("ij,ij->j", guesses, guesses)

@@ -13,9 +13,9 @@ from tondo.app.starter.service.draft.key_names import names_an_entity
 from tondo.app.starter.service.draft.measures import count_groups, group_codes, key_codes, take
 from tondo.app.starter.service.draft.tables import Table
 
-_APART = 0.95
+_MIN_UNIQUE = 0.95
 """The fraction of rows that must have a unique combination of series and time."""
-_SAMPLE, _CANDIDATES, _MOST_KEYS = 30_000, 10, 4
+_SAMPLE, _CANDIDATES, _MAX_KEYS = 30_000, 10, 4
 _TURNOVER = 3
 """The maximum ratio of all series to the series that are active at one time."""
 
@@ -32,7 +32,7 @@ def series_key(
     if guidance.key:
         return guidance.key
     times = key_codes(table, [time])
-    if count_groups(times) > _APART * table.rows:  # unique times say nothing about keys
+    if count_groups(times) > _MIN_UNIQUE * table.rows:  # unique times say nothing about keys
         return _named_key(table, [name for name in columns if name in ids])
     fraction = _SAMPLE / table.rows
     is_sampled = np.random.default_rng(0).random(count_groups(times)) < max(
@@ -49,12 +49,12 @@ def series_key(
     values = {name: take(table.columns[name], rows).values for name in names}
     stable: dict[tuple[str, ...], tuple[float, int]] = {}
     doubtful: dict[tuple[str, ...], int] = {}
-    for size in range(1, _MOST_KEYS + 1):
+    for size in range(1, _MAX_KEYS + 1):
         for key in itertools.combinations(names, size):
             if any(uniqueness == 1 and set(k) < set(key) for k, (uniqueness, _) in stable.items()):
                 continue
             uniqueness = count_groups(group_codes([moments, *(values[n] for n in key)])) / len(rows)
-            if uniqueness > _APART:
+            if uniqueness > _MIN_UNIQUE:
                 count = count_groups(group_codes([values[name] for name in key]))
                 is_named = all(name in ids or table.columns[name].dtype == "str" for name in key)
                 if is_named or count <= min(_TURNOVER * max_active, len(rows) / 2):

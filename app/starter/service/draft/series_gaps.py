@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.measures import Ints, key_codes, numbers
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR, MINUTE
 
-_SHARE_OF_ALL, _SHARE_OF_ONE, _FEWEST_ABSENT = 0.02, 0.2, 5
+_OVERALL_GAP_RATE, _SERIES_GAP_RATE, _MIN_ABSENT = 0.02, 0.2, 5
 _PERIODS = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks"}
 
 
@@ -32,8 +32,8 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
     _, first, present = np.unique(cells // size, return_index=True, return_counts=True)
     expected = cells[first + present - 1] - cells[first] + 1
     absent = expected - present
-    is_common = absent.sum() >= max(_FEWEST_ABSENT, _SHARE_OF_ALL * expected.sum())
-    if is_common or (absent >= np.maximum(_FEWEST_ABSENT, _SHARE_OF_ONE * expected)).any():
+    is_common = absent.sum() >= max(_MIN_ABSENT, _OVERALL_GAP_RATE * expected.sum())
+    if is_common or (absent >= np.maximum(_MIN_ABSENT, _SERIES_GAP_RATE * expected)).any():
         yield (
             f"Check: {table.name} has no row for {absent.sum():,} of the {expected.sum():,} {unit} "
             "that its series cover, and the model trains only on the others. If no row means "

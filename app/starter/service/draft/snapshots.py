@@ -14,7 +14,7 @@ from tondo.app.starter.service.draft.tables import Column
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
-_FEWEST_PERIODS = 3
+_MIN_PERIODS = 3
 _CHANCE = 40
 """The noise margin for explained variance, before division by the row count."""
 
@@ -29,7 +29,7 @@ def stamped_period(times: Column, zone: str) -> str:
     for period, unit in (("year", "Y"), ("quarter", "3M"), ("month", "M")):
         if len(days) > 1 and (days.astype(f"datetime64[{unit}]") == days).all():
             return period
-    is_weekly = len(days) >= _FEWEST_PERIODS and not np.ptp(days.astype(np.int64) % 7)
+    is_weekly = len(days) >= _MIN_PERIODS and not np.ptp(days.astype(np.int64) % 7)
     return "week" if is_weekly else "day"
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from tondo.app.starter.service.draft.ids import has_whole_numbers
 from tondo.app.starter.service.draft.measures import count_groups, key_codes
-from tondo.app.starter.service.draft.memorizing import Memorized
+from tondo.app.starter.service.draft.memorizing import MemorizedGroups
 from tondo.app.starter.service.draft.source_text import literal
 from tondo.app.starter.service.draft.tables import Table
 
@@ -32,7 +32,7 @@ def group_split_notes(table: Table, key: Sequence[str], why: str) -> Iterator[st
     )
 
 
-def memorized_note(table: Table, memorized: Memorized, *, is_held_out: bool) -> str:
+def memorized_note(table: Table, memorized: MemorizedGroups, *, is_held_out: bool) -> str:
     """Reports trial scores with and without a group split, and how to enable one if needed."""
     key = memorized.key
     groups = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"

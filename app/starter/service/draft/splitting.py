@@ -22,19 +22,19 @@ from tondo.app.starter.service.draft.measures import (
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.tables import Column, Table
-from tondo.features.offline.splits import rows_of
+from tondo.features.offline.splits import select_split
 from tondo.training.package.arrays import Floats
 from tondo.training.splits import RandomSplit
 
 _SAMPLE = 50_000
-_FEWEST_GROUPS, _FEWEST_PEOPLE = 20, 6
-_FEWEST_REPEATS, _FEW_GROUPS = 10, 60
+_MIN_GROUPS, _MIN_PEOPLE = 20, 6
+_MIN_REPEATS, _FEW_GROUPS = 10, 60
 _SAME, _ALIKE = 0.9, 0.1
 """Agreements within groups: nearly equal rows, and more than chance."""
-_MEASUREMENTS, _MOST_LEVELS = 8, 100
+_MEASUREMENTS, _MAX_LEVELS = 8, 100
 _LARGEST_GROUP = 0.2
 """A value in more than this fraction of rows is a default or a cap, not a subject."""
-_MOST_COLUMNS, _APART, _KNOWN = 6, 0.95, 0.98
+_MAX_COLUMNS, _MIN_UNIQUE, _MIN_FILLED = 6, 0.95, 0.98
 """Limits for a row key: its column count, its fraction of unique rows, and each column's
 non-null fraction."""
 
@@ -68,14 +68,14 @@ def find_subject(
         return Subject(tuple(key), has_one_outcome(group_agreement(codes, outcomes), outcome))
     heads = [_head(table.columns[name]) for name in columns]
     varied = [c for c in heads if c.dtype in ("int", "float") and c.name not in ids]
-    varied = [c for c in varied if c.distinct >= _FEWEST_GROUPS][: _MEASUREMENTS + 1]
+    varied = [c for c in varied if c.distinct >= _MIN_GROUPS][: _MEASUREMENTS + 1]
     measurements = {column.name: numbers(column) for column in varied}
     ranks = {}
     for column in _groupings(heads):
         codes = group_codes(
             [_head(table.columns[n]).values for n in ids.get(column.name, [column.name])]
         )
-        if count_groups(codes) > column.known - _FEWEST_REPEATS:
+        if count_groups(codes) > column.known - _MIN_REPEATS:
             continue
         agreement = group_agreement(codes, outcomes)
         same_label = has_one_outcome(agreement, outcome)
@@ -93,7 +93,7 @@ def find_subject(
             is_subject = is_spread and any(is_arbitrary(column, values) for values in signals)
         if not is_subject:
             continue
-        if column.known >= (0.8 if same_label else _KNOWN) * len(codes):
+        if column.known >= (0.8 if same_label else _MIN_FILLED) * len(codes):
             # If a coarser id decides the outcome, as a household may, its rows stay together.
             size = -column.distinct if is_id and same_label else column.distinct
             ranks[column.name] = same_label, is_id, is_person and not same_label, size
@@ -115,8 +115,8 @@ def _head(column: Column) -> Column:
 
 def _groupings(columns: Sequence[Column]) -> Iterator[Column]:
     for column in columns:
-        minimum = _FEWEST_PEOPLE if _may_be_people(column) else _FEWEST_GROUPS
-        if column.is_key and minimum <= column.distinct <= column.known - _FEWEST_REPEATS:
+        minimum = _MIN_PEOPLE if _may_be_people(column) else _MIN_GROUPS
+        if column.is_key and minimum <= column.distinct <= column.known - _MIN_REPEATS:
             yield column
 
 
@@ -144,7 +144,9 @@ def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float)
 
     def imbalance(seed: int) -> float:
         parts = RandomSplit(tuple(by), validate, test, seed).bounds()
-        shares = {name: len(rows_of(rows, "", part)) / len(rows) for name, part in parts.items()}
+        shares = {
+            name: len(select_split(rows, "", part)) / len(rows) for name, part in parts.items()
+        }
         return max(abs(shares["validate"] / validate - 1), abs(shares["test"] / test - 1), 0.4)
 
     return min(range(40), key=imbalance)
@@ -152,18 +154,18 @@ def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float)
 
 def row_identity(table: Table, outcome: Column) -> list[str]:
     """Returns a minimal, nearly unique key. Rows with a null in it are excluded from training."""
-    dense = [each for each in table.columns.values() if each.known > _KNOWN * table.rows]
+    dense = [each for each in table.columns.values() if each.known > _MIN_FILLED * table.rows]
     dense = [each for each in dense if each.name != outcome.name] or list(table.columns.values())
     usable = [each for each in dense if each.name != outcome.name and "<" not in each.dtype]
     usable.sort(key=lambda column: (-column.distinct, not column.is_key))
-    complete = [column for column in usable if column.known == table.rows][:_MOST_COLUMNS]
+    complete = [column for column in usable if column.known == table.rows][:_MAX_COLUMNS]
     names = [column.name for column in complete]
-    if names and count_groups(key_codes(table, names)) > _APART * table.rows:
+    if names and count_groups(key_codes(table, names)) > _MIN_UNIQUE * table.rows:
         usable = complete
     chosen: list[str] = []
-    for column in usable[:_MOST_COLUMNS]:
+    for column in usable[:_MAX_COLUMNS]:
         chosen.append(column.name)
-        if count_groups(key_codes(table, chosen)) > _APART * table.rows:
+        if count_groups(key_codes(table, chosen)) > _MIN_UNIQUE * table.rows:
             break
     return chosen
 
@@ -175,4 +177,4 @@ def repeat_by_chance(table: Table, names: Sequence[str]) -> bool:
     """
     sizes = [table.columns[name].distinct for name in names]
     groups = count_groups(key_codes(table, names))
-    return max(sizes) <= _MOST_LEVELS and math.prod(sizes) / 4 <= groups < table.rows / 2
+    return max(sizes) <= _MAX_LEVELS and math.prod(sizes) / 4 <= groups < table.rows / 2

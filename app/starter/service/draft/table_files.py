@@ -19,7 +19,7 @@ from tondo.features.reading.files import (
     is_partition,
 )
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import plain
+from tondo.features.reading.names import normalize_name
 from tondo.features.reading.spelled_dates import is_month
 from tondo.features.reading.table import open_file
 
@@ -30,7 +30,7 @@ _VERSION = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
 """Matches names of probable copies, which would duplicate rows if concatenated."""
 _VALUE = re.compile(r"-?\d[-+\d.,:/ TZ]*")
 """A number or a time."""
-_SHARED = 0.6
+_MIN_COLUMN_OVERLAP = 0.6
 """The fraction of columns that files must share to form one table."""
 
 
@@ -50,17 +50,17 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     their columns. Otherwise each file of a folder is a table, and so is each folder in it. Raises
     NotFound for a missing path, and BadInput for a file that cannot be read.
     """
-    candidates = {entry.resolve(): entry for path in paths for entry in _places(path)}
+    candidates = {entry.resolve(): entry for path in paths for entry in _candidate_paths(path)}
     series: dict[str, list[TableFiles]] = {}
     for entry in candidates.values():
         files = list(map(data_file, _files_in(entry))) if entry.is_dir() else []
         _require_headers(files, format)
         table = TableFiles(_name(_stem(entry)), entry, files or data_files([entry]))
         series.setdefault(_series_name(entry), []).append(table)
-    return [table for name, parts in series.items() for table in _joined(name, parts, format)]
+    return [table for name, parts in series.items() for table in _merge_parts(name, parts, format)]
 
 
-def _places(path: Path) -> Iterator[Path]:
+def _candidate_paths(path: Path) -> Iterator[Path]:
     """The files and folders that may each be a table."""
     inside = [each for each in sorted(path.iterdir()) if _has_data(each)] if path.is_dir() else []
     if not inside or any(map(is_partition, inside)):
@@ -89,7 +89,7 @@ def _stem(path: Path) -> str:
 
 
 def _name(text: str) -> str:
-    name = plain(unicodedata.normalize("NFC", text))
+    name = normalize_name(unicodedata.normalize("NFC", text))
     return name if name[:1].isalpha() else f"table_{name}"
 
 
@@ -107,16 +107,17 @@ def _series_name(path: Path) -> str:
     return _name("_".join(name_words) or path.absolute().parent.name)
 
 
-def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[TableFiles]:
+def _merge_parts(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[TableFiles]:
     """Merges the parts into one table if their columns are similar."""
     if len(parts) == 1:
         return parts
-    if len({_without_endings(part.path) for part in parts}) < len(parts):
+    if len({_strip_extensions(part.path) for part in parts}) < len(parts):
         return parts  # orders.csv and orders.parquet probably have the same rows
     first, *others = [
-        {plain(column) for column in open_file(part.files[0], format, {}).names} for part in parts
+        {normalize_name(column) for column in open_file(part.files[0], format, {}).names}
+        for part in parts
     ]
-    if any(len(first & other) < _SHARED * len(first | other) for other in others):
+    if any(len(first & other) < _MIN_COLUMN_OVERLAP * len(first | other) for other in others):
         _require_headers([part.files[0] for part in parts], format)
         return parts
     files = [file for part in parts for file in part.files]
@@ -138,7 +139,7 @@ def _require_headers(files: Sequence[DataFile], format: Format) -> None:
             )
 
 
-def _without_endings(path: Path) -> Path:
+def _strip_extensions(path: Path) -> Path:
     while path.suffix.lower() in (*KINDS, *COMPRESSED):
         path = path.with_suffix("")
     return path

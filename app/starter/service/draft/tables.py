@@ -30,8 +30,8 @@ from tondo.app.starter.service.draft.file_differences import (
 )
 from tondo.app.starter.service.draft.findings import NO_VALUES, Finding
 from tondo.app.starter.service.draft.raw_columns import (
-    MOST_BYTES,
-    MOST_ROWS,
+    MAX_BYTES,
+    MAX_ROWS,
     RawColumn,
     raw_columns,
 )
@@ -137,7 +137,7 @@ class Table:
     def is_complete(self) -> bool:
         """Whether all rows were read, and not only the first of a very large table."""
         size = sum(column.values.nbytes for column in self.columns.values())
-        return self.rows < MOST_ROWS or size < 0.9 * MOST_BYTES
+        return self.rows < MAX_ROWS or size < 0.9 * MAX_BYTES
 
     def schema(self) -> dict[str, DType]:
         """The columns with their types."""
@@ -194,12 +194,18 @@ def read_tables(
         raise BadInput("no data files found", "Specify them with --data.")
     times = [time] if isinstance(time, str) else time
     return [
-        _read(each, format, _naming(each, *times), _naming(each, predict), _naming(each, *codes))
+        _read(
+            each,
+            format,
+            _column_matcher(each, *times),
+            _column_matcher(each, predict),
+            _column_matcher(each, *codes),
+        )
         for each in groups
     ]
 
 
-def _naming(group: TableFiles, *spellings: str) -> IsNamed:
+def _column_matcher(group: TableFiles, *spellings: str) -> IsNamed:
     return lambda raw: any(
         may_name(spelling, group.name, group.path, raw.name, raw.header) for spelling in spellings
     )
@@ -301,7 +307,9 @@ def _typed(
     while True:
         types = {name: finding.dtype for name, finding in findings.items() if finding.dtype}
         if not types:
-            raise BadInput(f"{files[0].name} has no rows that can be read", _why_not(findings))
+            raise BadInput(
+                f"{files[0].name} has no rows that can be read", _unreadable_hint(findings)
+            )
         format = replace(
             format,
             units={name: findings[name].unit for name in types if findings[name].unit},
@@ -324,7 +332,7 @@ def _typed(
                 findings[error.column] = Finding(None, f"{error.what}. {error.hint}".strip())
 
 
-def _why_not(findings: Mapping[str, Finding]) -> str:
+def _unreadable_hint(findings: Mapping[str, Finding]) -> str:
     for name, finding in findings.items():
         if finding.why != NO_VALUES:
             return f"Column {name}: {finding.why}"
@@ -339,5 +347,5 @@ def _first_rows(
         for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
             yield file.path, piece
             count, size = count + piece.num_rows, size + piece.nbytes
-            if count >= MOST_ROWS and size >= MOST_BYTES:
+            if count >= MAX_ROWS and size >= MAX_BYTES:
                 return

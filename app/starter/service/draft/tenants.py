@@ -20,7 +20,7 @@ from tondo.app.starter.service.draft.measures import group_codes, is_unique
 from tondo.app.starter.service.draft.steps import AddTime
 from tondo.app.starter.service.draft.tables import Column, Table
 
-_MOST_TRIED, _MOST_NAMED = 8, 3
+_MAX_CANDIDATES, _MAX_LISTED = 8, 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ class Tenants:
             return (
                 f"Each {name} means the same in every {names[0]}. If not, add {option}{names[0]}."
             )
-        scope = f", whatever their {' or '.join(names[:_MOST_NAMED])}" if names else ""
+        scope = f", whatever their {' or '.join(names[:_MAX_LISTED])}" if names else ""
         return (
             f"Each {name} means the same in all rows{scope}. If it is only unique within another "
             f"column, add {option}COLUMN."
@@ -114,7 +114,7 @@ class Tenants:
         max_count = max(self._column(key).distinct for key in columns)
         if any(
             self._column(key).is_unique
-            and (_is_own(key) or self._column(key).distinct == max_count)
+            and (_is_table_key(key) or self._column(key).distinct == max_count)
             for key in columns
         ):
             return True
@@ -124,7 +124,7 @@ class Tenants:
         best = max(candidates, key=lambda each: each.is_certain)
         name, tenant = best.key[1], best.tenant
         question = f"Does each {tenant} have its own {name} values? {best.why}."
-        if answer := best.is_certain or self._guidance.decides(question):
+        if answer := best.is_certain or self._guidance.ask_yes_no(question):
             self._apply(best, columns)
         elif answer is None:
             self.notes.append(
@@ -140,7 +140,7 @@ class Tenants:
         table, name = self._tables[key[0]], key[1]
         is_main = table.name == self._predicted[0]
         lasts = any(names_an_entity(each) for _, each in columns)
-        is_list = _is_own(key) or (names_a_person(name) and not is_main)
+        is_list = _is_table_key(key) or (names_a_person(name) and not is_main)
         for column in self._possible_tenants(key, lasts=lasts):
             tenant, is_id = column.name, is_named_id(column)
             scopes = IdScopes(table, name, group_codes([column.values]))
@@ -179,13 +179,17 @@ class Tenants:
             for column in map(as_key, table.columns.values())
             if column.is_key and column.name not in (key[1], self._predicted[1])
             if (table.name, column.name) not in self._guidance.unlinked
-            if not (names_a_person(column.name) and not _is_own(key) and column.distinct > size / 2)
+            if not (
+                names_a_person(column.name)
+                and not _is_table_key(key)
+                and column.distinct > size / 2
+            )
             if column.distinct > 1 and column.known >= 0.9 * table.rows
-            if column.distinct < size or (_is_own(key) and is_named_id(column))
+            if column.distinct < size or (_is_table_key(key) and is_named_id(column))
             if not (lasts and (column.has_years or column.name in periods))
         ]
         columns.sort(key=lambda c: (not is_named_id(c), c.dtype != "str", c.distinct))
-        return columns[:_MOST_TRIED]
+        return columns[:_MAX_CANDIDATES]
 
     def _counterpart(self, table: str, tenant: str, other: str) -> str:
         """The column that has the tenants of ``table`` in another table, or ""."""
@@ -228,5 +232,5 @@ class Tenants:
         links.certain = [*rest.certain, *needed]
 
 
-def _is_own(key: ColumnName) -> bool:
+def _is_table_key(key: ColumnName) -> bool:
     return is_own_key(key[1], key[0])

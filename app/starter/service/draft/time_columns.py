@@ -23,9 +23,9 @@ from tondo.features.reading.stamps import are_stamps
 from tondo.training.package.arrays import Floats
 
 _PROVEN_ORDERS = (r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}", r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}")
-_TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
+_AMBIGUOUS_DATE = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
 _DATE = (
-    rf"{_TURNED}|^\s*(?:\pL{{3,10}}[.,]* )?\d{{4}}[-/.]\d{{1,2}}[-/.]\d{{1,2}}(?:$|\D)"
+    rf"{_AMBIGUOUS_DATE}|^\s*(?:\pL{{3,10}}[.,]* )?\d{{4}}[-/.]\d{{1,2}}[-/.]\d{{1,2}}(?:$|\D)"
     r"|^\s*(?:19|20)\d\d-\d\d\s*$|^\s*\d{8}T\d{6}|^\d{4}[年년] ?\d\d?[月월] ?\d\d?[日일]"
     r"|(?i)^[\pL\d.,/ -]{0,20}(?:jan|feb|fév|mar|mär|apr|avr|abr|ma[iy]|ju[nli]|aug|ago|aoû"
     r"|sep|o[ck]t|nov|d[eéi][cz])\pL*\.?[-/, ]*(?:de )?'?\d\d?"
@@ -49,8 +49,8 @@ _OPEN_ENDS = (
 """The range of real times in each notation, and the numbers for "always" and "forever"."""
 _PLACEHOLDER = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
 _YEARS = (1_500, 2_200)
-_FEWEST_DAYS, _FEWEST_ROWS = 20, 100
-_FAR = 5
+_MIN_DAYS, _MIN_ROWS = 20, 100
+_OUTLIER_FACTOR = 5
 """A time is an outlier if its distance from the others exceeds this multiple of their span."""
 
 
@@ -72,15 +72,17 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
     """
     orders, example = set(ORDERS), None
     for raw, column, values in columns:
-        if values.share(_TURNED) == 0 or not (fitting := _fitting_orders(column, values)):
+        if values.share(_AMBIGUOUS_DATE) == 0 or not (fitting := _fitting_orders(column, values)):
             continue
-        if len(fitting) == len(ORDERS) and values.share(_TURNED) < 1 - MOSTLY:
+        if len(fitting) == len(ORDERS) and values.share(_AMBIGUOUS_DATE) < 1 - MOSTLY:
             continue  # a few mistakes among dates of another form
-        text = values.texts.filter(pc.match_substring_regex(values.texts, _TURNED))[0].as_py()
+        text = values.texts.filter(pc.match_substring_regex(values.texts, _AMBIGUOUS_DATE))[
+            0
+        ].as_py()
         example = example or (raw, text)
         if not orders & fitting:
             raise BadInput(
-                f"{raw.place_of(text)}: {raw.name} has dates such as {text!r} in another order "
+                f"{raw.location_of(text)}: {raw.name} has dates such as {text!r} in another order "
                 f"than {example[0].name}",
                 "Write all dates in the same order, or as 2025-01-31.",
             )
@@ -91,7 +93,7 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
     if len(orders) > 1:
         options = " or ".join(f"--dates {order}" for order in ORDERS if order in orders)
         raise BadInput(
-            f"{raw.place_of(text)}: {raw.name} is {text!r}, which can be read in several ways",
+            f"{raw.location_of(text)}: {raw.name} is {text!r}, which can be read in several ways",
             f"Specify the order with {options}.",
         )
     (order,) = orders
@@ -103,9 +105,11 @@ def readings(
 ) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
     """The distinct times in each order that fits; none if the order does not matter."""
     times = {}
-    for order in sorted(_fitting_orders(column, values)) if values.share(_TURNED) >= MOSTLY else ():
+    for order in (
+        sorted(_fitting_orders(column, values)) if values.share(_AMBIGUOUS_DATE) >= MOSTLY else ()
+    ):
         ordered = replace(column, format=replace(column.format, dates=order))
-        times[order] = _micros(ordered, values.without(_mistakes(ordered, values)[0]))
+        times[order] = _micros(ordered, values.without(_parse_errors(ordered, values)[0]))
     is_same = len(times) > 1 and len({each.tobytes() for each in times.values()}) == 1
     return {} if is_same else times
 
@@ -115,18 +119,18 @@ def _fitting_orders(column: Column, values: Values) -> set[str]:
     mistakes, spans = {}, {}
     for order in ORDERS:
         ordered = replace(column, format=replace(column.format, dates=order))
-        errors, are_few = _mistakes(ordered, values)
+        errors, are_few = _parse_errors(ordered, values)
         if are_few:
             mistakes[order] = len(errors)
             spans[order] = np.ptp(_micros(ordered, values.without(errors)))
     # Nearly every 13/06/26 is also a valid date in 2013, but then the days become years.
     others = [span for order, span in spans.items() if order != "year-first"]
-    if others and spans.get("year-first", 0) > _FAR * min(others):
+    if others and spans.get("year-first", 0) > _OUTLIER_FACTOR * min(others):
         del mistakes["year-first"]
     return {order for order, count in mistakes.items() if count == min(mistakes.values())}
 
 
-def _mistakes(column: Column, values: Values) -> tuple[dict[str, BadColumn], bool]:
+def _parse_errors(column: Column, values: Values) -> tuple[dict[str, BadColumn], bool]:
     return values.mistakes(lambda texts: cast_column(column, texts, "time"))
 
 
@@ -139,15 +143,15 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
 
     Raises BadInput if it ``is_required`` and cannot be read.
     """
-    errors, are_few = _mistakes(column, values)
+    errors, are_few = _parse_errors(column, values)
     if are_few:
         finding = Finding("time")
         finding.read_as_empty(raw, [*errors, *values.placeholders], "not a time")
-        far = _far_from_others(column, values, values.without(errors))
+        far = _outlier_times(column, values, values.without(errors))
         finding.read_as_empty(raw, far, "far from all other times")
         return finding
     text = next(iter(errors))
-    problem = f"{raw.place_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
+    problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
     hint = "Write times like 2025-01-31 or 2025-01-31T10:00:00+01:00."
     day_first, month_first = (first_cell(raw, pattern) for pattern in _PROVEN_ORDERS)
     if day_first and month_first:
@@ -161,13 +165,13 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
     return Finding("str", notes=[f"{problem}, so the column is read as text."])
 
 
-def _far_from_others(column: Column, values: Values, texts: pa.Array) -> list[str]:
+def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]:
     """The first or last time if its year is probably mistyped, such as 2062 for 2026."""
-    if len(texts) < _FEWEST_DAYS or values.rows < _FEWEST_ROWS:
+    if len(texts) < _MIN_DAYS or values.rows < _MIN_ROWS:
         return []
     times = _micros(column, texts)
     order = np.argsort(times)
-    reach = max(_FAR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
+    reach = max(_OUTLIER_FACTOR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
     ends = [
         end for end, near in (order[:2], order[:-3:-1]) if abs(times[end] - times[near]) > reach
     ]
@@ -198,7 +202,7 @@ def numbers_as_times(
         if column.format.dates in (None, SERIAL) and is_date and (is_required or high > 30_000):
             note = f"Numbers in {name} are read as a spreadsheet's dates."
             return Finding("time", is_serial=True, notes=[note])
-        return _unsure(name, "a spreadsheet's dates") if is_recent else None
+        return _ambiguous_finding(name, "a spreadsheet's dates") if is_recent else None
     if is_required and column.format.unit:
         return Finding("time")
     is_written_out = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
@@ -219,14 +223,14 @@ def numbers_as_times(
             return None
         if is_time:
             raise
-        return _unsure(name, "times")
+        return _ambiguous_finding(name, "times")
     if is_time:
         return Finding("time")
-    has_many_days = len(np.unique(times // DAY)) >= _FEWEST_DAYS
+    has_many_days = len(np.unique(times // DAY)) >= _MIN_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
     if has_many_days and (is_written_out or np.all(np.diff(values) >= 0)):
         return Finding("time", notes=[f"Numbers in {name} are read as times."])
-    return _unsure(name, "times")
+    return _ambiguous_finding(name, "times")
 
 
 def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
@@ -244,7 +248,7 @@ def are_placeholders(numbers: pa.Array) -> pa.Array:
     return pc.match_substring_regex(texts, _PLACEHOLDER).fill_null(False)
 
 
-def odd_numbers(numbers: pa.Array) -> pa.Array:
+def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
     """Returns the numbers that are invalid in the column's time format, like 0 or 20251340."""
     distinct = numbers.drop_null().unique()
     middle = pc.approximate_median(numbers).as_py()
@@ -259,6 +263,6 @@ def odd_numbers(numbers: pa.Array) -> pa.Array:
     return distinct.filter(is_odd)
 
 
-def _unsure(name: str, kind: str) -> Finding:
+def _ambiguous_finding(name: str, kind: str) -> Finding:
     note = f"{name} is read as numbers. If they are {kind}, add --time {name}."
     return Finding(None, f"the numbers in {name} may be {kind}", notes=[note])

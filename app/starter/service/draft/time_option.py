@@ -89,7 +89,7 @@ def read_time_options(
             main, predicted[1], event_time(main), guidance, is_forecast=is_forecast
         )
         if (time := times[main.name]) in main.columns:
-            reserved = _reserved(main, predicted, guidance)
+            reserved = _reserved_columns(main, predicted, guidance)
             by_name[main.name] = with_time_of_day(by_name[main.name], time, reserved, is_main=True)
     linked = [f"{table}.{name}" for table, name in times.items() if name]
     if linked and not times[main.name]:
@@ -100,7 +100,7 @@ def read_time_options(
         )
     if times[main.name]:
         for table in (table for table in tables if table.name not in times):
-            reserved = _reserved(table, predicted, guidance)
+            reserved = _reserved_columns(table, predicted, guidance)
             by_name[table.name] = (
                 with_time_of_day(table, time, reserved, is_main=False)
                 if (time := time_of_events(table))
@@ -109,7 +109,7 @@ def read_time_options(
     return [*by_name.values()], TimeChoice(times[main.name], timeless)
 
 
-def _reserved(table: Table, predicted: ColumnName, guidance: Guidance) -> set[str]:
+def _reserved_columns(table: Table, predicted: ColumnName, guidance: Guidance) -> set[str]:
     """The columns of a table that other options name."""
     keys = [(predicted[0], name) for name in guidance.key]
     linked = [end for link in guidance.links for end in link]
@@ -144,7 +144,7 @@ def _time_column(
             )
         if dates:
             (clock,) = set(names) - set(dates)
-            if clock in _reserved(table, predicted, guidance):
+            if clock in _reserved_columns(table, predicted, guidance):
                 raise BadInput(
                     f"{clock} becomes part of {dates[0]}, so no other option can name it",
                     f"Remove {clock} from --time or from the other option.",

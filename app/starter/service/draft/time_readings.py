@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 
-_FEWEST_TIMES = 20
+_MIN_TIMES = 20
 _FULL_DATE = re.compile(r"\s*(\d{4}[-/.]\w+[-/.]\d|\d\d?[-/. ]\w+[-/. ]\d{4})")
 _YEAR_AND_NUMBER = r"^(?P<year>\d{4})[-/.]?(?P<number>\d\d?)$"
 _OTHER_PERIOD = re.compile(r"quart|qtr|week|wk|fiscal|(^|_)fy|season|term|semester|half|year$")
@@ -44,7 +44,7 @@ def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> 
 def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[str]:
     """Warns about signs of a wrong export format: hh for HH, or MM for mm."""
     local = times.drop_null().unique().cast(pa.timestamp("us", zone))
-    if len(local) < _FEWEST_TIMES:
+    if len(local) < _MIN_TIMES:
         return
     hours = set(pc.hour(local).unique().to_pylist())
     if {1, 12} <= hours <= set(range(1, 13)):

@@ -18,7 +18,7 @@ from tondo.features.reading.subtotals import subtotal_rows
 _TOTAL = r"(?i)^\s*((grand |sub[ -]?)?totals?|summe|gesamt|zwischensumme):?\s*$"
 _MAY_BE_TOTAL = r"(?i)\b((sub)?totals?|all|overall|sum|summe|gesamt|zwischensumme)\b"
 """Ordinary values have these words too, so they only count if the numbers add up."""
-_FEWEST_ROWS, _ROUNDING = 5, 0.001
+_MIN_ROWS, _ROUNDING = 5, 0.001
 
 
 def total_notes(table: Table) -> Iterator[str]:
@@ -34,12 +34,12 @@ def _note(table: Table, column: Column) -> str:
     for is_marked in (*labeled, column.values.is_null()):
         if is_marked.true_count and _adds_up(table, is_marked):
             return (
-                f"Check: {_described(table, column, is_marked)}, with about the same sum as all "
+                f"Check: {_describe(table, column, is_marked)}, with about the same sum as all "
                 "other rows. They count as records: if they are totals, remove them from the file."
             )
     if labeled and 0 < labeled[0].true_count < table.rows:
         return (
-            f"{_described(table, column, labeled[0])}. Such rows count as records: if they are "
+            f"{_describe(table, column, labeled[0])}. Such rows count as records: if they are "
             "totals, remove them from the file."
         )
     return _unlabeled_note(table, column)
@@ -47,19 +47,19 @@ def _note(table: Table, column: Column) -> str:
 
 def _unlabeled_note(table: Table, column: Column) -> str:
     """A note for a value such as World or store 0, whose rows are the sum of all others."""
-    if not 2 < column.distinct <= column.known / _FEWEST_ROWS:
+    if not 2 < column.distinct <= column.known / _MIN_ROWS:
         return ""
     codes = group_codes([column.values]) + 1
     sizes = np.bincount(codes)
     for quantity in filter(is_number, table.columns.values()):
-        if quantity.name == column.name or quantity.distinct < 2 * _FEWEST_ROWS:
+        if quantity.name == column.name or quantity.distinct < 2 * _MIN_ROWS:
             continue
         sums = np.bincount(codes, np.nan_to_num(numbers(quantity), posinf=0, neginf=0))
         largest = int(sums.argmax())
         is_half = abs(sums.sum() - 2 * sums[largest]) < _ROUNDING * sums[largest]
-        if is_half and _FEWEST_ROWS <= sizes[largest] <= 0.35 * table.rows:
+        if is_half and _MIN_ROWS <= sizes[largest] <= 0.35 * table.rows:
             return (
-                f"Check: {_described(table, column, pa.array(codes == largest))}, with the same "
+                f"Check: {_describe(table, column, pa.array(codes == largest))}, with the same "
                 f"sum of {quantity.name} as all other rows. If they are totals, remove them."
             )
     return ""
@@ -71,7 +71,7 @@ def _adds_up(table: Table, is_marked: pa.Array) -> bool:
     return bool(subtotal_rows([labels], lambda: map(numbers, quantities)))
 
 
-def _described(table: Table, column: Column, is_marked: pa.Array) -> str:
+def _describe(table: Table, column: Column, is_marked: pa.Array) -> str:
     first, *others = column.values.filter(is_marked).unique().to_pylist()
     value = "empty" if first is None else f"{first!r}{' or similar' if others else ''}"
     return f"{table.name}.{column.name} is {value} in {is_marked.true_count:,} of its rows"

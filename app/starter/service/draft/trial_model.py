@@ -10,8 +10,8 @@ from tondo.training.package.arrays import Floats
 
 _PARAMETERS = {"eta": 0.3, "max_depth": 7, "min_child_weight": 2, "nthread": 1, "verbosity": 0}
 _ROUNDS = 25
-_FEWEST_ROWS, _MOST_ROWS, _MOST_CLASSES = 60, 3_000, 3
-_MOST_NAMED = 4
+_MIN_ROWS, _MAX_ROWS, _MAX_CLASSES = 60, 3_000, 3
+_MAX_LISTED = 4
 _NOTICEABLE, _STANDARD_ERRORS = 0.01, 3
 _NEARLY_PERFECT = 0.98
 
@@ -35,12 +35,12 @@ class TrialModel:
     """A model trained on two thirds of a sample and tested on the rest."""
 
     def __init__(self, columns: Mapping[str, Floats], outcomes: Floats) -> None:
-        self._rows = np.random.default_rng(0).permutation(len(outcomes))[:_MOST_ROWS]
+        self._rows = np.random.default_rng(0).permutation(len(outcomes))[:_MAX_ROWS]
         self._columns = {name: values[self._rows] for name, values in columns.items()}
-        targets = outcomes[self._rows][:, np.argsort(-outcomes.mean(axis=0))[:_MOST_CLASSES]]
-        self._tested = len(targets) // 3
-        spread = np.sqrt(targets[: self._tested].var(axis=0).sum()) if self._tested else 0
-        self._can_fit = bool(columns and spread and len(targets) >= _FEWEST_ROWS)
+        targets = outcomes[self._rows][:, np.argsort(-outcomes.mean(axis=0))[:_MAX_CLASSES]]
+        self._test_size = len(targets) // 3
+        spread = np.sqrt(targets[: self._test_size].var(axis=0).sum()) if self._test_size else 0
+        self._can_fit = bool(columns and spread and len(targets) >= _MIN_ROWS)
         self._targets = (targets - targets.mean(axis=0)) / (spread or 1)
 
     def strongest(self) -> list[str]:
@@ -56,7 +56,7 @@ class TrialModel:
             loss = errors(shuffled) - baseline
             if loss.mean() > max(_NOTICEABLE, _STANDARD_ERRORS * loss.std() / np.sqrt(len(loss))):
                 losses[name] = float(loss.mean())
-        ranked = sorted(losses, key=lambda name: -losses[name])[:_MOST_NAMED]
+        ranked = sorted(losses, key=lambda name: -losses[name])[:_MAX_LISTED]
         return [name for name in ranked if losses[name] > 0.05 * losses[ranked[0]]]
 
     def determining(self) -> list[str]:
@@ -77,7 +77,7 @@ class TrialModel:
         self, names: list[str], **parameters: float
     ) -> tuple[Floats, Callable[[Floats], Floats]]:
         """Fits a model and returns the test features and a squared-error function."""
-        features, tested = np.column_stack([self._columns[name] for name in names]), self._tested
+        features, tested = np.column_stack([self._columns[name] for name in names]), self._test_size
         predict = fit(features[tested:], self._targets[tested:], **parameters)
         expected = self._targets[:tested]
         return features[:tested], lambda rows: ((predict(rows) - expected) ** 2).sum(axis=1)

@@ -19,7 +19,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.views import Facts, History
 
 _NEARLY_ALL, _FEW_ROOTS = 0.9, 0.01
-_FEWEST_ROWS, _MOST_CODES = 5, 12
+_MIN_ROWS, _MAX_CODES = 5, 12
 _LONG_NUMBER = 10_000
 _ROLE = re.compile(
     r"_by$|(assigned|reports|belongs|ship|bill|sold)_?to$|(^|_)(agent|approver|assignee|cashier"
@@ -71,7 +71,7 @@ def _foreign_keys(
 def _self_references(table: Table) -> Iterator[tuple[ColumnName, ColumnName]]:
     keys = [as_key(c) for name, c in table.columns.items() if is_own_key(name, table.name)]
     key = next((each for each in keys if each.dtype == "int" and each.is_unique), None)
-    if key is None or table.rows < _FEWEST_ROWS:
+    if key is None or table.rows < _MIN_ROWS:
         return
     for column in map(as_key, table.columns.values()):
         if column.dtype == "int" and column.name != key.name and _is_hierarchy(column, key):
@@ -141,7 +141,7 @@ def quantity_notes(
         if (column := as_key(routes.tables[table].columns[name])).dtype == "int"
         if column.distinct > 2
     }
-    likely = [n for n, c in integers.items() if _ROLE.search(c.name) or _has_values_of_ids(c)]
+    likely = [n for n, c in integers.items() if _ROLE.search(c.name) or _looks_like_ids(c)]
     if likely:
         yield (
             f"Check: these are read as quantities, but may be ids: {', '.join(likely)}. If they "
@@ -151,9 +151,9 @@ def quantity_notes(
         yield f"Read as quantities: {', '.join(others)}. For an id or a code, add --id COLUMN."
 
 
-def _has_values_of_ids(column: Column) -> bool:
+def _looks_like_ids(column: Column) -> bool:
     """Checks for long, unrounded numbers that repeat too often to be measurements."""
-    if not _MOST_CODES < column.distinct <= column.known / 3:
+    if not _MAX_CODES < column.distinct <= column.known / 3:
         return False
     values = np.unique(np.asarray(column.values.drop_null()))
     has_one_length = len(str(values[0])) == len(str(values[-1]))
@@ -161,7 +161,7 @@ def _has_values_of_ids(column: Column) -> bool:
 
 
 def _may_be_codes(column: Column) -> bool:
-    if column.dtype != "int" or not 2 < column.distinct <= _MOST_CODES:
+    if column.dtype != "int" or not 2 < column.distinct <= _MAX_CODES:
         return False
     values = numbers(column)
     return bool(np.nanmin(values) == 1 and np.nanmax(values) == column.distinct)

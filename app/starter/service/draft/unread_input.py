@@ -10,12 +10,12 @@ from pathlib import Path
 from tondo.app.errors import BadInput
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.layout import LaidOut
+from tondo.features.reading.layout import TextTableReader
 from tondo.features.reading.names import is_index
-from tondo.features.reading.piece import Reader
+from tondo.features.reading.piece import FileReader
 from tondo.features.reading.table import open_file
 
-_MOST_NAMES = 8
+_MAX_NAMES = 8
 
 
 def unread_file_notes(paths: Iterable[Path], read: Iterable[Path]) -> Iterator[str]:
@@ -56,13 +56,13 @@ def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str
         yield f"Not read: {what} of {_first_names(names)}: {reason}."
 
 
-def _unread_parts(reader: Reader) -> Iterator[tuple[str, str]]:
+def _unread_parts(reader: FileReader) -> Iterator[tuple[str, str]]:
     if numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
         what = f"column{'s' if numbers[1:] else ''} {_first_names(numbers)}"
         yield what, "no name in the header. If that is data, add a name"
     if any(map(is_index, reader.names)):
         yield "the pandas index", "it has no name. If it is data, save it with reset_index()"
-    if isinstance(reader, LaidOut):
+    if isinstance(reader, TextTableReader):
         above = reader.layout.lines - 1 - sum(name.count("\n") for name in reader.names)
         if above > 0:
             yield "line 1" if above == 1 else f"lines 1 to {above}", "above the header"
@@ -78,5 +78,5 @@ def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
 
 def _first_names(names: Sequence[str]) -> str:
     """The first few names, and the number of the others."""
-    more = len(names) - _MOST_NAMES
-    return ", ".join(names[:_MOST_NAMES]) + (f" and {more:,} more" if more > 0 else "")
+    more = len(names) - _MAX_NAMES
+    return ", ".join(names[:_MAX_NAMES]) + (f" and {more:,} more" if more > 0 else "")

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.findings import MOSTLY, Finding, Values
-from tondo.app.starter.service.draft.key_names import says_id
+from tondo.app.starter.service.draft.key_names import is_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column
@@ -46,9 +46,9 @@ _PERIOD = (
     rf"|^(19|20)\d\d([-/ ]*({_PART})|[-/]{_YEAR})$|^fy ?'?{_YEAR}([-/]\d\d)?([-/ ]*({_PART}))?$"
 )
 """Fiscal years, seasons and terms, such as FY26, Q3 FY26, 2025/26 and Fall 2025."""
-_FEWEST_TIMES = 10
+_MIN_TIMES = 10
 _SAMPLE = 1_000
-_FEWEST_MONTHS = 3
+_MIN_MONTHS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = Fals
 
 def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     """Returns an ``UnreadTime`` if an unparsed column's name or values suggest a time."""
-    if _BIRTH.search(raw.name) or says_id(raw.name):
+    if _BIRTH.search(raw.name) or is_id_name(raw.name):
         return None
     values = raw.texts() if raw.parts else raw.typed[0]
     if values.type not in (pa.string(), pa.int32(), pa.int64(), pa.float32(), pa.float64()):
@@ -103,7 +103,7 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     periods = texts.filter(pc.match_substring_regex(texts, pattern))
     if are_periods := len(periods) >= max(2, MOSTLY * len(texts)):
         matches = periods
-    elif len(matches) < max(_FEWEST_TIMES, MOSTLY * len(texts)):
+    elif len(matches) < max(_MIN_TIMES, MOSTLY * len(texts)):
         return None
     return UnreadTime(
         raw.name,
@@ -151,7 +151,7 @@ def read_short_times(
             return UnreadTime(raw.name, f"{start} are not written like its other dates", rewrite)
         if readings[1:]:
             problem = f"{start} can be read as times in several ways"
-            return UnreadTime(raw.name, problem, _choose(readings))
+            return UnreadTime(raw.name, problem, _dates_hint(readings))
         chosen = readings[0]
         if chosen == MONTHS and _may_be_days(values.texts, times[chosen]):
             remedy = f"For a month and its year, add --dates {MONTHS}. Days need their year."
@@ -164,7 +164,7 @@ def read_short_times(
     return chosen, finding
 
 
-def _choose(readings: Sequence[str]) -> str:
+def _dates_hint(readings: Sequence[str]) -> str:
     return f"If it is a time, add {' or '.join(f'--dates {dates}' for dates in readings)}."
 
 
@@ -174,4 +174,4 @@ def _may_be_days(texts: pa.Array, times: pa.Array) -> bool:
         return False
     months = np.unique(np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]"))
     span = int(np.ptp(months.astype(np.int64))) + 1
-    return len(months) < max(_FEWEST_MONTHS, MOSTLY * span)
+    return len(months) < max(_MIN_MONTHS, MOSTLY * span)

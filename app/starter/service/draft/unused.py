@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 
-from tondo.app.starter.service.draft.guidance import LINK_BY_PLACE
+from tondo.app.starter.service.draft.guidance import LINK_BY_REGION_HINT
 from tondo.app.starter.service.draft.ids import as_key
 from tondo.app.starter.service.draft.key_names import stem, table_stems
 from tondo.app.starter.service.draft.links import Link, Links
@@ -30,7 +30,7 @@ def unused_tables(
                 f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
             )
         elif name not in reached:
-            reasons[name] = _not_linked(table, main, links, reached)
+            reasons[name] = _unlinked_reason(table, main, links, reached)
         elif name in routes.unused:
             reasons[name] = routes.unused[name]
         elif holder in routes.unused:
@@ -55,7 +55,7 @@ def _direct_link(name: str, main: str, links: Links) -> str:
     return ""
 
 
-def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str:
+def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -> str:
     name = table.name
 
     def would_connect(link: Link) -> bool:
@@ -86,7 +86,7 @@ def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str
     if is_calendar or (time and not has_keys):
         return (
             f"no key that it shares with {main} was found, and init cannot link tables by a time "
-            f"alone ({name}.{time}). {LINK_BY_PLACE}add --link {main}.region={name}.region"
+            f"alone ({name}.{time}). {LINK_BY_REGION_HINT}add --link {main}.region={name}.region"
         )
     if not has_keys:
         return f"it has no integers or text that could be a key. Add a key of {main} to the file"

@@ -15,9 +15,9 @@ import pytest
 from tests.servers.identity_provider import CLIENT, IdentityProvider, identity_provider
 from tests.support.app.single_sign_on import settings
 from tondo.app.access.login import bearer, sign_in, signed_in
-from tondo.app.access.login.client import Client, Offer
-from tondo.app.access.login.flows import by_device
-from tondo.app.access.single_sign_on import Person, SingleSignOn, sign_on_info
+from tondo.app.access.login.client import OidcClient, SignOnConfig
+from tondo.app.access.login.flows import run_device_flow
+from tondo.app.access.single_sign_on import SignedInUser, SingleSignOn, sign_on_info
 from tondo.features.durations import HOUR, SECOND
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
@@ -93,7 +93,7 @@ def test_a_provider_that_others_wrote_agrees(provider: IdentityProvider) -> None
         provider.pages[SIGN_ON] = (200, sign_on_info(chosen))
         sign_in(provider.issuer, print, lambda page: post(page, {"sub": "ann"}))
         person = SingleSignOn(chosen, SystemClock()).person(bearer(provider.issuer))
-    assert person == Person("ann@shop.test", ("risk",))
+    assert person == SignedInUser("ann@shop.test", ("risk",))
 
 
 def test_tokens_are_private(provider: IdentityProvider, home: Path) -> None:
@@ -195,9 +195,9 @@ def test_a_device_asks_as_often_as_the_provider_allows(provider: IdentityProvide
     """And less often when told to slow down."""
     provider.metadata["device_authorization_endpoint"] = f"{provider.issuer}/device"
     provider.refusals = ["slow_down", "authorization_pending"]
-    client = Client(Offer(provider.issuer, CLIENT, "openid email"), SystemClock())
+    client = OidcClient(SignOnConfig(provider.issuer, CLIENT, "openid email"), SystemClock())
     waited: list[float] = []
-    assert by_device(client, print, SystemClock(), waited.append).who == "ann@shop.test"
+    assert run_device_flow(client, print, SystemClock(), waited.append).who == "ann@shop.test"
     assert waited == [2, 2, 7]
 
 
@@ -205,14 +205,14 @@ def test_a_device_asks_as_often_as_the_provider_allows(provider: IdentityProvide
 def test_a_device_that_is_refused_ends_the_wait(provider: IdentityProvider, refusal: str) -> None:
     """So does a code that nobody enters."""
     provider.metadata["device_authorization_endpoint"] = f"{provider.issuer}/device"
-    client = Client(Offer(provider.issuer, CLIENT, "openid"), SystemClock())
+    client = OidcClient(SignOnConfig(provider.issuer, CLIENT, "openid"), SystemClock())
     provider.refusals = [refusal]
     with pytest.raises(Unauthorized, match=refusal):
-        by_device(client, print, SystemClock(), print)
+        run_device_flow(client, print, SystemClock(), print)
     clock = ManualClock()
     provider.refusals = ["authorization_pending"] * 50
     with pytest.raises(Unauthorized, match="in time"):
-        by_device(client, print, clock, lambda seconds: clock.advance(int(seconds) * SECOND))
+        run_device_flow(client, print, clock, lambda seconds: clock.advance(int(seconds) * SECOND))
 
 
 def test_a_page_can_be_opened_by_hand(provider: IdentityProvider) -> None:

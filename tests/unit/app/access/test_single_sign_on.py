@@ -20,7 +20,7 @@ from tests.servers.identity_provider import CLIENT, IdentityProvider, identity_p
 from tests.support.app.installation import wait_until
 from tests.support.app.single_sign_on import settings
 from tondo.app.access import json_requests
-from tondo.app.access.single_sign_on import Person, SingleSignOn, sign_on_info
+from tondo.app.access.single_sign_on import SignedInUser, SingleSignOn, sign_on_info
 from tondo.app.api.callers import Callers
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import open_platform
@@ -30,7 +30,7 @@ from tondo.features.testing import ManualClock
 from tondo.serving.errors import Unauthorized
 
 NOW = 1_800_000_000 * SECOND
-ANN = Person("ann@shop.test", ())
+ANN = SignedInUser("ann@shop.test", ())
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def test_the_settings_say_which_claims_count(
     """Another name, other groups, and tokens of another client."""
     chosen = settings(provider, name_claim="upn", groups_claim="teams", audiences="portal, batch")
     token = provider.token(upn="ann", teams=["risk"], groups=["none"], aud=["x", "batch"])
-    assert SingleSignOn(chosen, clock).person(token) == Person("ann", ("risk",))
+    assert SingleSignOn(chosen, clock).person(token) == SignedInUser("ann", ("risk",))
     assert SingleSignOn(chosen, clock).person(provider.token(upn="ann")).name == "ann"
 
 

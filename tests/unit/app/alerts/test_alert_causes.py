@@ -12,7 +12,7 @@ import pytest
 from tests.support.app.alert_bench import AlertBench
 from tests.support.app.control_bench import FAMILY
 from tondo.app.alerts.policy.findings import budget_alerts
-from tondo.app.alerts.policy.outages import Stopped
+from tondo.app.alerts.policy.outages import ComponentProblems
 from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
@@ -20,10 +20,10 @@ from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.automation.service.chores import Chores, Monitors
 from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
 from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.resources import Condition, Status, make
-from tondo.app.catalog.run_status import record, run_status
+from tondo.app.catalog.run_status import run_status, save_run
 from tondo.app.check_failures import Unknown
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
@@ -32,16 +32,16 @@ from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.monitoring.service.regular_checks import RegularChecks
-from tondo.app.monitoring.service.served_check import keep_check
+from tondo.app.monitoring.service.served_check import save_check
 from tondo.app.slo.policy.service_levels import Counts
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import Unfinished
 from tondo.features.testing import ManualClock
 from tondo.serving.front_door.report import Report
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 
-TIMEOUT = Verdict("it did not finish within 120 s", again=True, transient=True)
+TIMEOUT = ValidationVerdict("it did not finish within 120 s", again=True, transient=True)
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
 
 def test_an_alert_says_which_failures_are_estimated(steady: AlertBench) -> None:
     """A minute of downtime at one request per second, in which nobody counted anything."""
-    ledger, now = LevelLedger(steady.platform.home.levels), steady.clock.moment
+    ledger, now = SloLedger(steady.platform.home.levels), steady.clock.moment
     for name, start in (("first", now - 3 * MINUTE), ("second", now - MINUTE)):
         end = start + MINUTE
         ledger.observe([Report(name, end, [(start, end)], {FAMILY: (60, 0, 0)})], end)
@@ -97,7 +97,7 @@ def test_an_alert_says_which_failures_are_estimated(steady: AlertBench) -> None:
 
 def test_a_refused_first_version_alerts_until_one_is_served(bench: AlertBench) -> None:
     """It stays one alert across a restart."""
-    bench.judge.refused[bench.register()] = Verdict("a byte is wrong")
+    bench.judge.refused[bench.register()] = ValidationVerdict("a byte is wrong")
     bench.deploy()
     assert (
         bench.tick()["unserved"].text == "nothing is served: version 1 was refused: a byte is wrong"
@@ -141,7 +141,7 @@ def test_a_served_version_that_no_longer_loads_alerts(steady: AlertBench) -> Non
 
 def test_a_refused_later_version_alerts(steady: AlertBench) -> None:
     """Undoing the rollout ends the alert."""
-    steady.judge.refused[steady.register()] = Verdict("a byte is wrong")
+    steady.judge.refused[steady.register()] = ValidationVerdict("a byte is wrong")
     assert steady.tick().keys() == {"rollout"}
     steady.plane.ask("undo_rollout", {"name": "fraud", "reason": "abandoned"})
     assert steady.tick() == {}
@@ -213,7 +213,7 @@ def run(bench: AlertBench, name: str, phase: str, by: str, **detail: Any) -> Non
     """Records a training."""
     bench.clock.moment += SECOND
     status = run_status(phase, "no rows", bench.clock.moment, {"by": by, **detail})
-    record(bench.catalog, f"{FAMILY}-{name}", {"model": FAMILY, "job": ""}, status)
+    save_run(bench.catalog, f"{FAMILY}-{name}", {"model": FAMILY, "job": ""}, status)
 
 
 @pytest.mark.parametrize("starter", ["Schedule/nightly", "Rule/again"])
@@ -361,7 +361,7 @@ def test_a_served_check_that_fails_backs_off_and_is_reported(tondo: Any, applied
     """One without any values to compare says nothing about earlier mismatches either."""
     clock = ManualClock(open_platform().clock.now() + 2 * DAY)
     platform, starts = Platform(open_platform().settings, clock), list[int]()
-    LevelLedger(platform.home.levels).add({"a": {FAMILY: (100, 0, 0)}}, clock.now())
+    SloLedger(platform.home.levels).add({"a": {FAMILY: (100, 0, 0)}}, clock.now())
     with platform.catalog_writer("test") as catalog:
         for minute in range(10):
             RegularChecks(platform, catalog, lambda _, at=minute: starts.append(at) is None)()
@@ -370,7 +370,7 @@ def test_a_served_check_that_fails_backs_off_and_is_reported(tondo: Any, applied
     assert [each.why for each in skew_alerts(platform)] == [
         "the daily check keeps exiting without a result"
     ]
-    keep_check(platform.home, platform.clock, "fraud", 0, 0)
+    save_check(platform.home, platform.clock, "fraud", 0, 0)
     assert list(skew_alerts(platform)) == [Unknown("FeatureService/fraud")]
 
 
@@ -390,8 +390,8 @@ def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch
     assert shown() == shown(is_operator=False) == []
     steady.clock.moment += 61 * SECOND
     assert "has not checked for alerts since" in shown(is_operator=False)[0]
-    stopped = Stopped(store="redis://secret is away", disk=Unknown(why="it timed out"))
-    steady.alerting.note_outages(lambda: stopped)
+    stopped = ComponentProblems(store="redis://secret is away", disk=Unknown(why="it timed out"))
+    steady.alerting.record_outages(lambda: stopped)
     steady.tick()
     assert shown() == [f"{CHECKS}: could not check free disk space: it timed out"]
     assert shown(is_operator=False) == [

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from tests.support.app.installation import assert_eventually
 from tests.support.loopback import answering, mail_server
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertBook, Silence
+from tondo.app.alerts.service.book import AlertStore, Silence
 from tondo.app.alerts.service.delivery import Delivery, delivery_states, send_test
 from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.compose import Platform
@@ -39,7 +39,7 @@ class OnCall:
         variables = {"TONDO_HOME": folder / "home", "TONDO_ALERTS_RECEIVERS_FILE": self.file}
         settings = load_settings(environ={name: str(path) for name, path in variables.items()})
         self.platform = Platform(settings, self.clock)
-        self.book = AlertBook(self.platform.home.alerts)
+        self.book = AlertStore(self.platform.home.alerts)
         self.received, self.headers, self.down = defaultdict(list), {}, set()
         self.url = ""
         self.restart()

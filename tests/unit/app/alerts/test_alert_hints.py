@@ -13,7 +13,7 @@ from tests.support.app.alert_bench import AlertBench
 from tests.support.app.alert_hints import assert_runs, commands_in
 from tests.support.app.control_bench import FAMILY
 from tests.support.paths import ROOT
-from tondo.app.catalog.deployment_status import Verdict
+from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.errors import Conflict
 from tondo.features.durations import MINUTE
 
@@ -65,10 +65,10 @@ def test_hints_of_generated_rollouts_run_as_printed(tmp_path: Path) -> None:
     bench, pick = AlertBench(tmp_path), random.Random(1).choice
     bench.deploy(rollout={"shadow": "1min", "steps": [50, 100], "every": "1min"})
     verdicts = [
-        *[Verdict()] * 4,
-        Verdict("a byte is wrong", "Train it again."),
-        Verdict("it did not finish within 120 s", again=True),
-        Verdict(unfamiliar="amount"),
+        *[ValidationVerdict()] * 4,
+        ValidationVerdict("a byte is wrong", "Train it again."),
+        ValidationVerdict("it did not finish within 120 s", again=True),
+        ValidationVerdict(unfamiliar="amount"),
     ]
     phases, orders = set[str](), set[str]()
     for _ in range(150):

@@ -13,11 +13,11 @@ import pytest
 from tests.support.app.alert_bench import AlertBench
 from tests.support.app.control_bench import FAMILY
 from tondo.app.alerts.policy.findings import NOT_YET, Alert, Finding
-from tondo.app.alerts.policy.outages import Stopped
+from tondo.app.alerts.policy.outages import ComponentProblems
 from tondo.app.alerts.service import alerting
-from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.resources import Status, of_definition
+from tondo.app.catalog.resources import Status, resource_from_definition
 from tondo.app.check_failures import Unknown
 from tondo.app.errors import Unavailable
 from tondo.features import Source
@@ -62,7 +62,7 @@ class World(AlertBench):
         """Creates the source, or deletes it."""
         stored = self.catalog.find("Source", "orders")
         self.has_source = stored is None
-        put = Put(of_definition(SOURCE), 0)
+        put = Put(resource_from_definition(SOURCE), 0)
         self.catalog.write([put if stored is None else Delete("Source", "orders", stored.version)])
 
     def seen(self, kind: str) -> str | Unknown:
@@ -80,9 +80,11 @@ class World(AlertBench):
         self.catalog.set_status("Monitor", "watch", Status(1, "Drifted", (), detail))
         stream = self.seen("stream")
         streams = stream if isinstance(stream, Unknown) else {"orders": stream} if stream else {}
-        stopped = Stopped(streams=streams, **{name: self.seen(k) for k, name in PARTS.items()})
+        stopped = ComponentProblems(
+            streams=streams, **{name: self.seen(k) for k, name in PARTS.items()}
+        )
         self.clock.moment += STEP
-        self.alerting.note_outages(lambda: stopped)
+        self.alerting.record_outages(lambda: stopped)
         return set(self.tick())
 
 
@@ -146,7 +148,7 @@ def test_a_check_that_hangs_times_out_and_is_retried() -> None:
             release.wait()
         return number
 
-    check = BackgroundCheck(look, clock, Timing(10 * SECOND, MINUTE, timeout=MINUTE))
+    check = BackgroundCheck(look, clock, CheckTiming(10 * SECOND, MINUTE, timeout=MINUTE))
     results = [check.result]
     for seconds, wait in ((0, MINUTE), (10, SECOND // 5), (60, 0), (10, MINUTE)):
         clock.advance(seconds * SECOND)

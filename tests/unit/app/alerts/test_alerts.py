@@ -15,9 +15,9 @@ from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.loopback import answering, mail_server
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.alerting import Alerting, list_alerts
-from tondo.app.alerts.service.book import AlertBook, Silence
+from tondo.app.alerts.service.book import AlertStore, Silence
 from tondo.app.alerts.service.channels import SIGNATURE
-from tondo.app.alerts.service.receivers import problem_of, receivers_of
+from tondo.app.alerts.service.receivers import receivers_of, try_send
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.errors import SettingsError
@@ -88,7 +88,7 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
     (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert row["delivery"] == "will retry: webhook: responded with status 500"
     silence = Silence(2 * SECOND, "a holiday", "ann")
-    AlertBook(bench.platform.home.alerts).silence("Monitor/watch", silence)
+    AlertStore(bench.platform.home.alerts).silence("Monitor/watch", silence)
     (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert row["delivery"] == "silenced by ann until 1970-01-01T00:00:02Z: a holiday"
     webhook.status = 204
@@ -107,46 +107,46 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
 
 def test_people_are_told_once(tmp_path: Path) -> None:
     """As long as it goes on; again if it returns. The end of one that flickers has to last."""
-    book = AlertBook(tmp_path / "alerts.db")
+    book = AlertStore(tmp_path / "alerts.db")
     told = []
     for minute, found in enumerate([[DRIFT, BURN], [DRIFT, BURN], [], [DRIFT, BURN], []]):
         book.note(found, minute * MINUTE, deliver=True)
         for alert in book.due(minute * MINUTE):
             told.append((minute, alert.kind, alert.ended is None))
-            book.queued([alert])
+            book.mark_queued([alert])
     both = [(0, True), (2, False), (3, True)]
     steps = [(minute, kind, begins) for minute, begins in both for kind in ("drift", "budget")]
     assert sorted(told) == sorted([*steps, (4, "drift", False)])
     book.note([], 4 * MINUTE + HOUR, deliver=True)
     (ended,) = book.due(4 * MINUTE + HOUR)
     assert (ended.kind, ended.ended) == ("budget", 4 * MINUTE), "it does not flicker any more"
-    book.queued([ended])
+    book.mark_queued([ended])
     rollouts = [replace(ROLLOUT, version=version) for version in (2, 3)]
     for rollout in rollouts:
         book.note([rollout], HOUR, deliver=True)
     assert [alert.version for alert in book.due(HOUR)] == [2, 3]
     for alert in book.due(HOUR):
-        book.queued([alert])
+        book.mark_queued([alert])
     book.note([BURN], 2 * HOUR, deliver=True)
     assert [a.kind for a in book.due(2 * HOUR) if a.ended is None] == ["budget"]
 
 
 def test_another_cause_is_told_and_another_number_is_not(tmp_path: Path) -> None:
     """The list always has the latest text."""
-    book, told = AlertBook(tmp_path / "alerts.db"), []
+    book, told = AlertStore(tmp_path / "alerts.db"), []
     texts = ["amount drifted by 0.3", "amount drifted by 0.4", "amount, age drifted by 0.4"]
     for minute, text in enumerate([*texts, "age, amount drifted by 0.5"]):
         book.note([replace(DRIFT, text=text)], minute * MINUTE, deliver=True)
         told += [(alert.id, alert.text) for alert in book.due(minute * MINUTE)]
         for alert in book.due(minute * MINUTE):
-            book.queued([alert])
+            book.mark_queued([alert])
         assert book.read(HOUR)[0][0].text == text
     assert told == [(1, texts[0]), (1, texts[2])]
 
 
 def test_a_silenced_resource_is_left_alone(tmp_path: Path) -> None:
     """What still goes on afterwards is told then."""
-    book = AlertBook(tmp_path / "alerts.db")
+    book = AlertStore(tmp_path / "alerts.db")
     book.silence(DRIFT.resource, Silence(HOUR))
     book.silence(BURN.resource, Silence(HOUR))
     book.note([DRIFT, BURN], 0, deliver=True)
@@ -157,13 +157,13 @@ def test_a_silenced_resource_is_left_alone(tmp_path: Path) -> None:
 
 def test_what_nobody_heard_of_is_told_when_it_returns(tmp_path: Path) -> None:
     """It ended while it was silenced, or there was no receiver yet."""
-    book = AlertBook(tmp_path / "alerts.db")
+    book = AlertStore(tmp_path / "alerts.db")
     book.silence(BURN.resource, Silence(10 * MINUTE))
     book.note([BURN], 0, deliver=True)
     book.note([], MINUTE, deliver=True)
     book.note([BURN], 20 * MINUTE, deliver=True)
     assert [alert.kind for alert in book.due(20 * MINUTE)] == ["budget"]
-    late = AlertBook(tmp_path / "late.db")
+    late = AlertStore(tmp_path / "late.db")
     late.note([DRIFT], 0, deliver=False)
     assert late.due(MINUTE) == []
     late.note([DRIFT], MINUTE, deliver=True)
@@ -200,7 +200,7 @@ def _sent(tmp_path: Path, address: str) -> str:
     (tmp_path / "receivers").write_text(f"# on call\n\n{address} # since May\n")
     settings = load_settings(environ={"TONDO_ALERTS_RECEIVERS_FILE": str(tmp_path / "receivers")})
     (receiver,) = receivers_of(settings.alerts)
-    return problem_of(receiver, ALERT) + problem_of(receiver, {**ALERT, "ended": ENDED})
+    return try_send(receiver, ALERT) + try_send(receiver, {**ALERT, "ended": ENDED})
 
 
 def test_tools_for_people_on_call_get_what_they_read(tmp_path: Path, webhook: Webhook) -> None:

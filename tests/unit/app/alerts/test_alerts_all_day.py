@@ -10,13 +10,13 @@ import numpy as np
 import pytest
 
 from tests.support.app.control_bench import FAMILY, ControlBench
-from tondo.app.alerts.policy.outages import Stopped
+from tondo.app.alerts.policy.outages import ComponentProblems
 from tondo.app.alerts.service import alerting, channels
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, MINUTE
 
 FAULTS = {
@@ -45,7 +45,7 @@ class Day(ControlBench):
         environment = {"TONDO_HOME": str(folder / "home"), "TONDO_ALERTS_WEBHOOK_URL": "http://x"}
         self.platform = Platform(load_settings(environ=environment), self.clock)
         self.alerting = alerting.Alerting(self.platform, self.catalog)
-        self.ledger = LevelLedger(self.platform.home.levels)
+        self.ledger = SloLedger(self.platform.home.levels)
         self.random, self.counts = np.random.default_rng(seed), [0, 0, 0]
         self.heard: list[tuple[int, str, bool]] = []
         self.register()
@@ -70,11 +70,13 @@ class Day(ControlBench):
         self.counts = [old + more for old, more in zip(self.counts, new, strict=True)]
         self.ledger.add({"replica": {FAMILY: tuple(self.counts)}}, self.clock.moment)
 
-    def stopped(self, minute: int) -> Stopped:
+    def stopped(self, minute: int) -> ComponentProblems:
         """The parts that do not work. Streams need the store."""
         parts = {"door": "door", "replicas": "predictors", "store": "store", "disk": "disk"}
         found = {name: "away" for kind, name in parts.items() if self.goes_on(kind, minute)}
-        return replace(Stopped(**found), streams={"clicks": "away"} if "store" in found else {})
+        return replace(
+            ComponentProblems(**found), streams={"clicks": "away"} if "store" in found else {}
+        )
 
     def pass_by(self) -> None:
         """Lives through all minutes."""
@@ -84,7 +86,7 @@ class Day(ControlBench):
             columns = "amount" if minute < ANOTHER_CAUSE else "amount, age"
             alert = f"{columns} drifted by 0.{minute}" if self.goes_on("drift", minute) else None
             self.catalog.set_status("Monitor", "watch", Status(1, "Drifted", (), {"alert": alert}))
-            self.alerting.note_outages(lambda now=minute: self.stopped(now))
+            self.alerting.record_outages(lambda now=minute: self.stopped(now))
             self.alerting()
             self.alerting.delivery.wait()
 

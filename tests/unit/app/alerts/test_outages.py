@@ -14,19 +14,19 @@ from tests.support.ports import free_port
 from tondo.app.alerts.policy.findings import NOT_YET, Alert
 from tondo.app.alerts.policy.outages import (
     KINDS,
-    Stopped,
-    part_findings,
+    ComponentProblems,
+    component_findings,
     stream_findings,
     streams_in,
 )
 from tondo.app.alerts.service import outages as module
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.alerts.service.outages import Outages
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.home import LEAST_FREE
+from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.settings import load_settings
 from tondo.features import Source
 from tondo.features.durations import MINUTE, SECOND
@@ -36,13 +36,13 @@ SOURCE = Source(
     "flights_landed", table="lake.landed", stream="landings", event_time="at", available_at="known",
     schema={"k": str, "at": "time", "known": "time"},
 )  # fmt: skip
-SOURCES = streams_in([of_definition(SOURCE)])
+SOURCES = streams_in([resource_from_definition(SOURCE)])
 STREAM = {"landings": "tondo:stream:landings:0: does not answer"}
 
 
-def outage_alerts(stopped: Stopped, sources: Any) -> list[Alert]:
+def outage_alerts(stopped: ComponentProblems, sources: Any) -> list[Alert]:
     """The alerts on all parts."""
-    parts = [each for findings in part_findings(stopped).values() for each in findings]
+    parts = [each for findings in component_findings(stopped).values() for each in findings]
     return [
         each for each in (*parts, *stream_findings(stopped, sources)) if isinstance(each, Alert)
     ]
@@ -51,18 +51,21 @@ def outage_alerts(stopped: Stopped, sources: Any) -> list[Alert]:
 @pytest.mark.parametrize(
     ("stopped", "found"),
     [
-        (Stopped(), []),
-        (Stopped(predictors="tondo: a replica died"), ["Platform/predictors"]),
-        (Stopped(store="Redis does not answer"), ["Platform/online-store"]),
-        (Stopped(streams=STREAM), ["Source/flights_landed"]),
-        (Stopped(store="Redis does not answer", streams=STREAM), ["Platform/online-store"]),
-        (Stopped(catalog="it does not answer"), ["Platform/catalog"]),
-        (Stopped(door="it does not answer"), ["Platform/front-door"]),
-        (Stopped(disk="less than 2 GiB are free"), ["Platform/disk"]),
-        (Stopped(streams={"removed": "does not answer"}), []),
+        (ComponentProblems(), []),
+        (ComponentProblems(predictors="tondo: a replica died"), ["Platform/predictors"]),
+        (ComponentProblems(store="Redis does not answer"), ["Platform/online-store"]),
+        (ComponentProblems(streams=STREAM), ["Source/flights_landed"]),
+        (
+            ComponentProblems(store="Redis does not answer", streams=STREAM),
+            ["Platform/online-store"],
+        ),
+        (ComponentProblems(catalog="it does not answer"), ["Platform/catalog"]),
+        (ComponentProblems(door="it does not answer"), ["Platform/front-door"]),
+        (ComponentProblems(disk="less than 2 GiB are free"), ["Platform/disk"]),
+        (ComponentProblems(streams={"removed": "does not answer"}), []),
     ],
 )
-def test_each_outage_has_its_alert(stopped: Stopped, found: list[str]) -> None:
+def test_each_outage_has_its_alert(stopped: ComponentProblems, found: list[str]) -> None:
     """Streams that wait for the store are no outage of their own, nor is a removed one."""
     assert [alert.resource for alert in outage_alerts(stopped, SOURCES)] == found
 
@@ -78,10 +81,10 @@ def test_a_part_of_the_platform_can_be_silenced(tondo: Any) -> None:
 
 def test_looking_for_outages_ends_no_other_alert(tmp_path: Path) -> None:
     """They are looked for more often than the rest, and each look knows only its own kinds."""
-    book = AlertBook(tmp_path / "alerts.db")
+    book = AlertStore(tmp_path / "alerts.db")
     drift = Alert("Monitor/watch", "drift", "3 of 8 columns drifted")
     book.note([drift], 0, deliver=False)
-    (outage,) = outage_alerts(Stopped(store="away"), SOURCES)
+    (outage,) = outage_alerts(ComponentProblems(store="away"), SOURCES)
     book.note([outage], 1, deliver=False, kinds=KINDS)
     book.note([drift], 2, deliver=False)
     assert {alert.kind: alert.ended for alert in book.read(3)[0]} == {"drift": None, "store": None}
@@ -96,10 +99,10 @@ def test_a_disk_that_is_nearly_full_is_told(tmp_path: Path, monkeypatch: Any) ->
     outages = Outages(
         SimpleNamespace(home=SimpleNamespace(root=tmp_path), clock=ManualClock(0)), None
     )
-    for free, found in ((LEAST_FREE, ""), (LEAST_FREE - 1, "less than 2 GiB are free in ")):
+    for free, found in ((MIN_FREE_BYTES, ""), (MIN_FREE_BYTES - 1, "less than 2 GiB are free in ")):
         room = SimpleNamespace(free=free)
         monkeypatch.setattr("shutil.disk_usage", {tmp_path: room}.__getitem__)
-        assert outages._disk() == found + (str(tmp_path) if found else "")
+        assert outages._check_disk() == found + (str(tmp_path) if found else "")
 
 
 def test_a_front_door_that_has_closed_is_an_outage() -> None:
@@ -107,15 +110,15 @@ def test_a_front_door_that_has_closed_is_an_outage() -> None:
     place = SimpleNamespace(http=f"http://127.0.0.1:{free_port()}", started_at=1.0)
     platform = SimpleNamespace(cluster=lambda: place, clock=ManualClock(2 * SECOND))
     outages = Outages(platform, None)
-    assert outages._door() == Unknown(why=NOT_YET)
+    assert outages._check_proxy() == Unknown(why=NOT_YET)
     with answering(lambda *about: (200, b"ok")) as url:
         place.http = url
-        assert outages._door() == ""
-    assert outages._door().startswith(f"{url} is not responding: ")
+        assert outages._check_proxy() == ""
+    assert outages._check_proxy().startswith(f"{url} is not responding: ")
     platform.clock.advance(5 * MINUTE)
-    assert "is not responding" in Outages(platform, None)._door(), "after a restart"
+    assert "is not responding" in Outages(platform, None)._check_proxy(), "after a restart"
     place.http = ""
-    assert outages._door() == ""
+    assert outages._check_proxy() == ""
 
 
 def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkeypatch: Any) -> None:
@@ -123,7 +126,7 @@ def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkey
     clock, worker = ManualClock(0), "tondo:stream:landings:0"
     platform = Platform(load_settings(environ={"TONDO_HOME": str(tmp_path)}), clock)
     with platform.catalog_writer("test") as catalog:
-        catalog.write([Put(of_definition(replace(SOURCE, partitions=1)), 0)])
+        catalog.write([Put(resource_from_definition(replace(SOURCE, partitions=1)), 0)])
     running, health = [worker], {}
     monkeypatch.setattr(module, "running_workers", lambda: running)
     monkeypatch.setattr(module, "worker_health", lambda names: health)

@@ -18,12 +18,12 @@ from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Role
 from tondo.app.api import entrance, ray_jobs
 from tondo.app.api.application import GROUPS, build_app
-from tondo.app.api.entrance import LARGEST_BODY
+from tondo.app.api.entrance import MAX_BODY_BYTES
 from tondo.app.audit.service.log import changes
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import document_of
-from tondo.app.catalog.resources import Resource, Stored, make, of_definition
-from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
+from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
+from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import work
 from tondo.app.operations.declaring import Scope
@@ -133,7 +133,7 @@ def platform(tondo: Any, shop: Path, tmp_path: Path) -> Platform:
         gallery.move_alias("shop.fraud", "champion", 1, None)
     with installation.catalog_writer("a test") as catalog:
         status = run_status(SUCCEEDED, "done", 1, {"version": 1})
-        record(catalog, "shop.fraud-1", {"model": "shop.fraud"}, status)
+        save_run(catalog, "shop.fraud-1", {"model": "shop.fraud"}, status)
     return installation
 
 
@@ -277,17 +277,19 @@ def test_no_definition_reaches_into_projects_of_others(
     ]
     owner = key("owner", "garden")
     for each in wanted:
-        documents = [document_of(Stored(each, 0, 0, 0, 0))]
+        documents = [document_of(StoredResource(each, 0, 0, 0, 0))]
         answer = client.post("/api/v1/apply", json={"resources": documents}, headers=owner)
         assert answer.status_code in (403, 404), (each.address, answer.text)
     other = Source("copy", table="lake.payments", event_time="paid_at", schema=payments.schema)
     view = FeatureView("spying", entity=card, source=other, features={"n": count()})
-    definitions = (replace(of_definition(each), project="garden") for each in (card, other, view))
-    documents = [document_of(Stored(each, 0, 0, 0, 0)) for each in definitions]
+    definitions = (
+        replace(resource_from_definition(each), project="garden") for each in (card, other, view)
+    )
+    documents = [document_of(StoredResource(each, 0, 0, 0, 0)) for each in definitions]
     assert client.post("/api/v1/apply", json={"resources": documents}, headers=owner).is_success
     assert platform.library().view("spying").source.table == "lake.garden.payments"
     deployment = make("Deployment", "fraud", {"family": "garden.model", "model": "shop.fraud"})
-    document = document_of(Stored(replace(deployment, project="garden"), 0, 0, 0, 0))
+    document = document_of(StoredResource(replace(deployment, project="garden"), 0, 0, 0, 0))
     done = client.post("/api/v1/apply", json={"resources": [document]}, headers=owner).json()
     assert [change["name"] for change in done["changes"]] == ["garden.fraud"]
     stored = client.get("/api/v1/resources/Deployment/fraud", headers=owner).json()
@@ -406,7 +408,7 @@ def test_what_is_wrong_is_said(
         assert answer.status_code == status, answer.text
         assert answer.headers["content-type"] == "application/problem+json"
         assert answer.json()["hint"]
-    body = b"x" * (LARGEST_BODY + 1)
+    body = b"x" * (MAX_BODY_BYTES + 1)
     assert client.post("/api/v1/plan", content=body, headers=header).status_code == 413
     with monkeypatch.context() as patch:
         patch.setattr(entrance, "MAX_BUFFERED_BYTES", 50_000)

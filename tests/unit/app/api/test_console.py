@@ -17,10 +17,10 @@ from tests.support.app.console import platform as platform
 from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.api.console import actions, observation_pages, pages
-from tondo.app.api.console.rendering import HOME
+from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.audit.service.log import changes
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.acting import keep_result
+from tondo.app.monitoring.service.acting import save_result
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
@@ -37,7 +37,7 @@ def browser(platform: Platform) -> Iterator[TestClient]:
 def sign_in(browser: TestClient, platform: Platform, role: str, *projects: str) -> str:
     """Opens a session with a new key of that role; returns the page that follows."""
     key = platform.keys().create(f"{role}-{len(projects)}", role=role, projects=projects)
-    return browser.post(f"{HOME}/sign-in", data={"key": key}).text
+    return browser.post(f"{CONSOLE_PATH}/sign-in", data={"key": key}).text
 
 
 class Tags(HTMLParser):
@@ -60,7 +60,7 @@ def test_every_page_shows_its_subject_and_no_tag_of_others(
     sign_in(browser, platform, "operator")
     seen = ""
     for path, shown in PAGES.items():
-        answer = browser.get(HOME + path)
+        answer = browser.get(CONSOLE_PATH + path)
         assert (answer.status_code, shown in answer.text) == (200, True), path
         assert "script-src 'self'" in answer.headers["content-security-policy"]
         tags = Tags(answer.text).found
@@ -76,18 +76,18 @@ def test_a_change_that_did_not_succeed_shows_its_outcome(
 ) -> None:
     """A failed training is not merely "created"."""
     sign_in(browser, platform, "operator")
-    page = browser.get(f"{HOME}/changes").text
+    page = browser.get(f"{CONSOLE_PATH}/changes").text
     assert (page.count("created (failed)"), page.count("(done)")) == (1, 0)
 
 
 def test_strangers_are_asked_to_sign_in(browser: TestClient, platform: Platform) -> None:
     """A wrong key opens nothing, and a revoked one closes the session."""
-    assert "API key" in browser.get(f"{HOME}/models").text
-    assert browser.post(f"{HOME}/sign-in", data={"key": "guess"}).status_code == 401
-    assert "Promote" not in browser.get(f"{HOME}/deployments/fraud").text
+    assert "API key" in browser.get(f"{CONSOLE_PATH}/models").text
+    assert browser.post(f"{CONSOLE_PATH}/sign-in", data={"key": "guess"}).status_code == 401
+    assert "Promote" not in browser.get(f"{CONSOLE_PATH}/deployments/fraud").text
     assert "to review" in sign_in(browser, platform, "owner", "shop")
     platform.keys().revoke("owner-1")
-    assert "API key" in browser.get(HOME).text
+    assert "API key" in browser.get(CONSOLE_PATH).text
 
 
 def test_no_page_is_open_by_mistake() -> None:
@@ -102,17 +102,17 @@ def test_buttons_are_for_who_may_use_them(browser: TestClient, platform: Platfor
     """A viewer sees none, and the call behind it is refused; other projects are not there."""
     sign_in(browser, platform, "viewer", "shop")
     order = {"order": "pause", "reason": "lunch"}
-    assert "Promote" not in browser.get(f"{HOME}/deployments/fraud").text
-    assert browser.post(f"{HOME}/deployments/fraud", data=order).status_code == 403
+    assert "Promote" not in browser.get(f"{CONSOLE_PATH}/deployments/fraud").text
+    assert browser.post(f"{CONSOLE_PATH}/deployments/fraud", data=order).status_code == 403
     sign_in(browser, platform, "owner", "garden", "weeds")
-    assert browser.get(f"{HOME}/deployments/fraud").status_code == 404
-    assert "shop" not in browser.get(f"{HOME}/deployments").text
+    assert browser.get(f"{CONSOLE_PATH}/deployments/fraud").status_code == 404
+    assert "shop" not in browser.get(f"{CONSOLE_PATH}/deployments").text
     sign_in(browser, platform, "owner", "shop")
-    assert "Promote" in browser.get(f"{HOME}/deployments/fraud").text
-    assert browser.post(f"{HOME}/deployments/fraud", data=order).status_code == 200
+    assert "Promote" in browser.get(f"{CONSOLE_PATH}/deployments/fraud").text
+    assert browser.post(f"{CONSOLE_PATH}/deployments/fraud", data=order).status_code == 200
     latest = changes(platform, "Deployment/fraud")[-1]
     assert (latest["actor"], latest["what"], latest["reason"]) == ("key:owner-1", "pause", "lunch")
-    answer = browser.post(f"{HOME}/models/shop.fraud:2", data={"reason": "better"})
+    answer = browser.post(f"{CONSOLE_PATH}/models/shop.fraud:2", data={"reason": "better"})
     assert '<span class="badge good">champion</span>' in answer.text
 
 
@@ -121,7 +121,9 @@ def test_other_sites_cannot_use_a_session(browser: TestClient, platform: Platfor
     sign_in(browser, platform, "operator")
     order = {"order": "pause", "reason": "gotcha"}
     for origin in ("https://evil.test", "null", "http://testserver.evil.test", ""):
-        answer = browser.post(f"{HOME}/deployments/fraud", data=order, headers={"Origin": origin})
+        answer = browser.post(
+            f"{CONSOLE_PATH}/deployments/fraud", data=order, headers={"Origin": origin}
+        )
         assert answer.status_code == 403, origin
     assert changes(platform, "Deployment/fraud")[-1]["what"] != "pause"
 
@@ -130,20 +132,20 @@ def test_without_access_control_only_the_own_pages_give_orders(platform: Platfor
     """Any page that a developer looks at could otherwise use the platform on their machine."""
     order = {"order": "pause", "reason": "x"}
     with TestClient(build_app(without_access_control(platform)), "http://localhost") as client:
-        path, evil = f"{HOME}/deployments/fraud", {"Origin": "https://evil.test"}
+        path, evil = f"{CONSOLE_PATH}/deployments/fraud", {"Origin": "https://evil.test"}
         assert client.post(path, data=order, headers=evil).status_code == 403
         assert client.post(path, data=order, headers={"Sec-Fetch-Site": "cross-site"}).is_error
         assert client.post(path, data=order, headers={"Sec-Fetch-Site": "same-origin"}).is_success
-        assert client.get(HOME).is_success
+        assert client.get(CONSOLE_PATH).is_success
 
 
 def test_without_access_control_only_the_own_name_is_answered(platform: Platform) -> None:
     """Another site's name can point to this machine, and its page then counts as the own one."""
     with TestClient(build_app(without_access_control(platform)), "http://localhost") as client:
         for host in ("localhost:8000", "127.0.0.1", "[::1]:8000"):
-            assert client.get(HOME, headers={"Host": host}).status_code == 200, host
+            assert client.get(CONSOLE_PATH, headers={"Host": host}).status_code == 200, host
         for host in ("evil.test", "localhost.evil.test:8000", "127.0.0.1.evil.test", "[::1", ""):
-            for path in (HOME, "/api/v1/models"):
+            for path in (CONSOLE_PATH, "/api/v1/models"):
                 key = {"Authorization": "Bearer any"}
                 answer = client.get(path, headers={"Host": host, **key})
                 assert answer.status_code == 403, (host, path)
@@ -160,13 +162,13 @@ def test_a_shared_address_is_reached_after_signing_in(
 ) -> None:
     """But only if it is one of the console's own."""
     key = platform.keys().create("me", role="viewer")
-    asked = browser.get(f"{HOME}/models/shop.fraud:2")
+    asked = browser.get(f"{CONSOLE_PATH}/models/shop.fraud:2")
     (following,) = [t["value"] for _, t in Tags(asked.text).found if t.get("name") == "next"]
-    answer = browser.post(f"{HOME}/sign-in", data={"key": key, "next": following})
-    assert answer.url.path == f"{HOME}/models/shop.fraud:2"
-    for other in ("https://evil.test", "//evil.test", f"{HOME}/../../x"):
-        answer = browser.post(f"{HOME}/sign-in", data={"key": key, "next": other})
-        assert answer.url.path == HOME
+    answer = browser.post(f"{CONSOLE_PATH}/sign-in", data={"key": key, "next": following})
+    assert answer.url.path == f"{CONSOLE_PATH}/models/shop.fraud:2"
+    for other in ("https://evil.test", "//evil.test", f"{CONSOLE_PATH}/../../x"):
+        answer = browser.post(f"{CONSOLE_PATH}/sign-in", data={"key": key, "next": other})
+        assert answer.url.path == CONSOLE_PATH
 
 
 def test_features_show_what_was_measured(
@@ -186,12 +188,16 @@ def test_features_show_what_was_measured(
     assert tondo("features", "ingest", "payments", shop / "rows.csv").code == 0
     assert tondo("features", "stats", "spending").code == 0
     sign_in(browser, platform, "viewer", "shop")
-    page = browser.get(f"{HOME}/features/spending").text
+    page = browser.get(f"{CONSOLE_PATH}/features/spending").text
     assert "From 9 rows" in page
     assert "Histogram from" in page
     assert "no paid_at" in page
-    links = [t["href"] for tag, t in Tags(browser.get(f"{HOME}/features").text).found if tag == "a"]
-    assert f"{HOME}/features/asked" in links
+    links = [
+        t["href"]
+        for tag, t in Tags(browser.get(f"{CONSOLE_PATH}/features").text).found
+        if tag == "a"
+    ]
+    assert f"{CONSOLE_PATH}/features/asked" in links
     assert all(browser.get(str(link)).status_code == 200 for link in links)
 
 
@@ -223,9 +229,9 @@ def test_drift_shows_expected_new_values_and_columns_without_psi(
         FeatureDrift("blank", 0.0, math.inf, 1.0, 0.0, 0.1, 500),
     )
     span, report = (0, platform.clock.now()), DriftReport(columns, ())
-    keep_result(platform.home, DriftResult("watch", "shop.fraud", 1, span, 500, report))
+    save_result(platform.home, DriftResult("watch", "shop.fraud", 1, span, 500, report))
     sign_in(browser, platform, "operator")
-    rows = re.findall("<tr>.*?</tr>", browser.get(f"{HOME}/drift/watch").text, re.DOTALL)
+    rows = re.findall("<tr>.*?</tr>", browser.get(f"{CONSOLE_PATH}/drift/watch").text, re.DOTALL)
     header, *cells = (re.findall('class="number">(.*?)</t', row) for row in rows)
     city, blank = (dict(zip(header, each, strict=True)) for each in cells)
     assert (city["PSI"], city["New values"][:2], city["Expected"][:2]) == ("0.020", "31", "27")

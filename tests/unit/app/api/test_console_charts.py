@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from tests.support.training.learnable_flights import flights_library
-from tondo.app.api.console.charts import TimeAxis, levels, merged, over_time
+from tondo.app.api.console.charts import TimeAxis, merge_lines, slo_charts, time_chart
 from tondo.app.api.console.deployment_charts import median_of
 from tondo.app.api.console.drift_table import drift_table
-from tondo.app.api.console.lineage_picture import picture_of
-from tondo.app.api.recent_metrics import KEPT, STEP, Line, RecentMetrics, quantile
+from tondo.app.api.console.lineage_picture import layout_lineage
+from tondo.app.api.recent_metrics import RETENTION, STEP, MetricLine, RecentMetrics, quantile
 from tondo.app.discovery.service.graph import graph_of
-from tondo.app.discovery.service.search import features_in
+from tondo.app.discovery.service.search import index_library
 from tondo.app.errors import NotFound
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.features.durations import MINUTE
@@ -43,23 +43,23 @@ def test_counters_become_rates_over_all_processes() -> None:
         [counted("a", 200, 30), counted("b", 200, 90), counted("b", 500, 6)], NOW + 2 * STEP
     )
     assert metrics.lines(REQUESTS, NOW + 3 * STEP) == [
-        Line(("200",), ((NOW, 0.0), (NOW + STEP, 2.0), (NOW + 2 * STEP, 1.0))),
-        Line(("500",), ((NOW + 2 * STEP, 0.1),)),
+        MetricLine(("200",), ((NOW, 0.0), (NOW + STEP, 2.0), (NOW + 2 * STEP, 1.0))),
+        MetricLine(("500",), ((NOW + 2 * STEP, 0.1),)),
     ]
     assert metrics.lines(REQUESTS, NOW + STEP)[0].points == ((NOW, 0.0),), "a minute is not over"
-    metrics.add([counted("a", 200, 30)], NOW + KEPT + 2 * STEP)
-    assert [at for at, _ in metrics.lines(REQUESTS, NOW + 2 * KEPT)[0].points] == [
-        NOW + KEPT + 2 * STEP
+    metrics.add([counted("a", 200, 30)], NOW + RETENTION + 2 * STEP)
+    assert [at for at, _ in metrics.lines(REQUESTS, NOW + 2 * RETENTION)[0].points] == [
+        NOW + RETENTION + 2 * STEP
     ]
 
 
-@pytest.mark.parametrize("gap", [STEP, 2 * KEPT])
+@pytest.mark.parametrize("gap", [STEP, 2 * RETENTION])
 def test_the_first_counts_after_an_idle_time_are_charted(gap: int) -> None:
     """Ray exports no counter before its first increase, so that increase is not a baseline."""
     metrics = recent()
     metrics.add([], NOW)
     metrics.add([counted("a", 200, 120)], NOW + gap)
-    assert metrics.lines(REQUESTS, NOW + gap + STEP) == [Line(("200",), ((NOW + gap, 2.0),))]
+    assert metrics.lines(REQUESTS, NOW + gap + STEP) == [MetricLine(("200",), ((NOW + gap, 2.0),))]
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_histograms_become_quantiles_and_gauges_keep_the_worst() -> None:
         ("p", "median"),
         ("p", "p99"),
     }
-    assert metrics.lines(BUSY, NOW + 2 * STEP) == [Line((), ((NOW, 0.0), (NOW + STEP, 0.5)))]
+    assert metrics.lines(BUSY, NOW + 2 * STEP) == [MetricLine((), ((NOW, 0.0), (NOW + STEP, 0.5)))]
 
 
 @pytest.mark.parametrize(
@@ -112,26 +112,26 @@ def test_time_has_round_marks() -> None:
 
 def test_charts_show_the_highest_lines() -> None:
     """At most as many as there are colours; one point is no line."""
-    lines = [Line((f"m{n}",), ((0, n), (MINUTE, n))) for n in range(10)]
-    chart = over_time("Requests", "per second", lines)
+    lines = [MetricLine((f"m{n}",), ((0, n), (MINUTE, n))) for n in range(10)]
+    chart = time_chart("Requests", "per second", lines)
     assert chart is not None
     assert [series.name for series in chart.series] == ["m9", "m8", "m7", "m6", "m5", "m4"]
     assert len({series.kind for series in chart.series}) == 6
-    assert over_time("Requests", "per second", [Line((), ((0, 1.0),))]) is None
-    assert merged(lines, lambda labels: str(int(labels[0][1:]) // 5))[1].points[0] == (0, 35)
+    assert time_chart("Requests", "per second", [MetricLine((), ((0, 1.0),))]) is None
+    assert merge_lines(lines, lambda labels: str(int(labels[0][1:]) // 5))[1].points[0] == (0, 35)
 
 
 def test_levels_are_shares_of_all_requests() -> None:
     """Late answers are a share of the answers, failures one of everything."""
     course = [(5 * n * MINUTE, counts) for n, counts in enumerate([Counts(90, 10, 9), Counts()])]
-    requests, shares = levels([*course, (10 * MINUTE, Counts(1))], 11 * MINUTE)
+    requests, shares = slo_charts([*course, (10 * MINUTE, Counts(1))], 11 * MINUTE)
     assert requests.series[0].points == [(0.0, 20.0), (5.0, 0.0)]
     assert {each.name: each.points[0][1] for each in shares.series} == {"late": 0.1, "failed": 0.1}
 
 
 def test_lineage_goes_from_columns_to_services() -> None:
     """Whoever reads a whole view reads its features; what may not be seen is only counted."""
-    with features_in(flights_library()) as known:
+    with index_library(flights_library()) as known:
         found = graph_of(known.index, "column/landings.arr_delay", lambda _: True)
         depths = {each["thing"]: each["depth"] for each in found["things"]}
         links = {(each["from"], each["to"]) for each in found["links"]}
@@ -139,7 +139,7 @@ def test_lineage_goes_from_columns_to_services() -> None:
         assert ("feature/carrier_delay:mean_3h", "service/late") in links
         assert all(depths[start] < depths[end] for start, end in links)
         assert not [thing for thing in depths if thing.endswith(":*") or "events/" in thing]
-        picture = picture_of(found)
+        picture = layout_lineage(found)
         assert {box.thing for box in picture.boxes} == set(depths)
         assert len(picture.lines) == len(links)
         hidden = graph_of(known.index, found["of"], lambda each: not each.startswith("service"))

@@ -14,7 +14,7 @@ from tondo.app.client import connection
 from tondo.app.client.connection import Connection
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
-from tondo.app.installation.jobs.work import Desk
+from tondo.app.installation.jobs.work import OperationStore
 from tondo.features.reading.files import data_files
 
 PARTITIONS = ("card=a/day=1", "card=b%2Fc d/day=1", "card=é&+/day=__HIVE_DEFAULT_PARTITION__")
@@ -36,7 +36,7 @@ def test_uploads_keep_their_partitions(folder: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(connection, "_PART", 16)
     monkeypatch.chdir(folder / "card=a")
     platform = open_platform()
-    key, desk = platform.keys().create("me", role="operator"), Desk(platform.home.work)
+    key, desk = platform.keys().create("me", role="operator"), OperationStore(platform.home.work)
     with on_port(build_app(platform)) as port:
         api = Connection(f"http://127.0.0.1:{port}", key)
         for path in (folder, *map(Path, (".", "..", "day=1", "day=1/part-0.csv"))):
@@ -67,7 +67,7 @@ def test_a_team_ingests_a_partitioned_folder(folder: Path, shop: Path, tondo: To
 )
 def test_a_file_stays_inside_its_folder(tmp_path: Path, path: str) -> None:
     """And a folder is only for its sender, and only where rows are expected."""
-    desk = Desk(tmp_path / "work")
+    desk = OperationStore(tmp_path / "work")
     id = desk.receive_folder("me", "a")
     desk.extend_folder("me", id, "a/x.csv", 0, b"1")
     with pytest.raises(BadInput):

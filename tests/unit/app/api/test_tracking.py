@@ -15,7 +15,7 @@ from tests.support.app.tracking import Server
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
-from tondo.app.api.tracking.recording import record_ended
+from tondo.app.api.tracking.recording import record_finished_run
 from tondo.app.api.tracking.workspaces import workspace_of
 from tondo.app.installation.compose import open_platform
 
@@ -31,7 +31,7 @@ def ask(tondo_home: Path, server: Server) -> Any:
     """Sends a request with a key of this role in some projects; returns status and answer."""
     platform = open_platform()
     platform.home.make()
-    ended, refusals = partial(record_ended, platform), Refusals(platform, 0.0)
+    ended, refusals = partial(record_finished_run, platform), Refusals(platform, 0.0)
     entrance = Tracking(server.app, platform, Callers(platform), refusals, ended)
     client = TestClient(entrance)  # type: ignore
 

@@ -12,7 +12,7 @@ import pytest
 import tondo as api
 from tests.conftest import Tondo
 from tondo.app.api.agents.tools import TOOLS
-from tondo.app.audit.service.record_marks import mark_records
+from tondo.app.audit.service.record_marks import checkpoint_audit_logs
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.installation.audit_log import record as change_record
@@ -112,7 +112,7 @@ def test_a_record_that_is_gone_is_missed(platform: Platform, tondo: Tondo) -> No
 
     for name in ("one", "two"):
         api.open().create_llm_key(name)
-    mark_records(platform)
+    checkpoint_audit_logs(platform)
     api.open().create_llm_key("three")
     assert problems() == {}
     record = platform.home.changes

@@ -9,7 +9,7 @@ import pytest
 import tondo as python_api
 from tests.conftest import Tondo
 from tondo.app.audit.service.log import changes
-from tondo.app.backup.service.restoring import backup_places
+from tondo.app.backup.service.restoring import backup_locations
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.current_user import whoami
@@ -44,7 +44,7 @@ def test_a_failure_is_one_entry(
     """The place of a failed restore is not taken for a backup."""
     assert tondo(*command.split()).code != 0
     assert entries(platform) == [(f"{action} failed", "failed")]
-    assert backup_places(platform) == []
+    assert backup_locations(platform) == []
 
 
 def test_the_gateways_configuration(platform: Platform, tondo: Tondo) -> None:

@@ -12,14 +12,14 @@ import pytest
 
 import tondo as api
 from tests.conftest import Tondo
-from tondo.app.audit.commands.watch import _line
+from tondo.app.audit.commands.watch import _format_change
 from tondo.app.audit.service.log import NOW, changes, changes_since, verify
 from tondo.app.catalog import run_status
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.installation.audit_log import record as change_record
-from tondo.app.installation.audit_log.record import on_record, put_on_record
+from tondo.app.installation.audit_log.record import audit_attempt, record_change
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.operations.audit_entries import outcome_in
+from tondo.app.operations.audit_entries import call_outcome
 from tondo.app.terminal.output import Output
 from tondo.genai_gateway.records.chain import chained_line
 from tondo.serving.errors import Forbidden
@@ -65,14 +65,14 @@ def test_an_attempt_that_raises_is_one_row_with_its_outcome(
 ) -> None:
     """In the JSON, in the table and in the watch; readers of ``action`` alone see it too."""
     token = changes_since(platform, NOW)["next"]
-    with pytest.raises(type(error)), on_record(platform, "Key", "ci", "grant", "owner"):  # noqa: PT012
+    with pytest.raises(type(error)), audit_attempt(platform, "Key", "ci", "grant", "owner"):  # noqa: PT012
         assert outcomes(platform) == [("grant", "running")]
         assert changes_since(platform, token)["changes"] == []
         raise error
     assert outcomes(platform) == [("grant failed", outcome)]
     assert tondo("audit").out.splitlines()[1].split()[3:6] == ["grant", outcome, "Key/ci"]
     (change,) = changes_since(platform, token)["changes"]
-    assert f"grant  [{outcome}]  Key/ci" in _line(change, Output.table)
+    assert f"grant  [{outcome}]  Key/ci" in _format_change(change, Output.table)
     assert changes_since(platform, change["token"])["changes"] == []
 
 
@@ -104,7 +104,7 @@ def test_a_change_stays_done_if_the_disk_fills_up_meanwhile(
         raise OSError("no space is left")
 
     with monkeypatch.context() as patch:
-        with on_record(platform, "Source", "orders", "ingest"):
+        with audit_attempt(platform, "Source", "orders", "ingest"):
             patch.setattr(change_record, "last_line", full)
         assert outcomes(platform) == [("ingest", "done")]
     assert outcomes(platform) == [("ingest", "done")]
@@ -142,7 +142,7 @@ def test_operations_have_their_true_outcomes(tondo: Tondo, shop: Path, tmp_path:
 )
 def test_a_result_may_report_a_failure(operation: str, result: Any, outcome: str) -> None:
     """A run that ended before it was cancelled, or a table that was not published."""
-    assert outcome_in(operation, None, result)[0] == outcome
+    assert call_outcome(operation, None, result)[0] == outcome
 
 
 def test_a_training_has_the_outcome_of_its_run(platform: Platform) -> None:
@@ -156,7 +156,7 @@ def test_a_training_has_the_outcome_of_its_run(platform: Platform) -> None:
         for end in ends:
             for phase in (run_status.PENDING, end):
                 status = run_status.run_status(phase, "", 1, {})
-                run_status.record(catalog, f"m-{end.lower()}", {"model": "shop.m"}, status)
+                run_status.save_run(catalog, f"m-{end.lower()}", {"model": "shop.m"}, status)
     assert outcomes(platform) == [("create", outcome) for outcome in ends.values()]
 
 
@@ -176,7 +176,7 @@ def test_lines_of_format_1_are_read_and_continued(platform: Platform) -> None:
             record = dict(zip(("action", "kind", "name", "what"), entry, strict=True))
             hashed, line = chained_line(hashed, {"at": at, "actor": "ann", **record})
             file.write(line)
-    put_on_record(platform, "Platform", "backup", "restore")
+    record_change(platform, "Platform", "backup", "restore")
     assert [(r["outcome"], r["what"], r["reason"], r["count"]) for r in changes(platform)] == [
         ("unknown", "rows=a.csv", "", 1),
         ("failed", "rows=b.csv", "a column is missing", 1),
@@ -189,7 +189,7 @@ def test_lines_of_format_1_are_read_and_continued(platform: Platform) -> None:
 
 def test_tokens_of_earlier_releases_still_resume(platform: Platform) -> None:
     """They have no third part; one with a wrong third part is from another log."""
-    put_on_record(platform, "Platform", "backup", "restore")
+    record_change(platform, "Platform", "backup", "restore")
     token = changes_since(platform, NOW)["next"]
     assert changes_since(platform, token.rpartition("-")[0]) == {"changes": [], "next": token}
     with pytest.raises(Conflict):
@@ -204,7 +204,7 @@ def test_secrets_in_names_and_errors_are_not_written(platform: Platform) -> None
         with pytest.raises(TondoError):
             store.revoke_llm_key(key)
     error = BadInput("https://hooks.test/T1/hunter2 redis://a:hunter2@db password=hunter2\x1b")
-    with suppress(BadInput), on_record(platform, "Platform", "alerts", "test alerts"):
+    with suppress(BadInput), audit_attempt(platform, "Platform", "alerts", "test alerts"):
         raise error
     text = platform.home.changes.read_text()
     assert len(text.splitlines()) == 4

@@ -19,11 +19,11 @@ from tritonclient.grpc import service_pb2 as messages
 from tests.conftest import Tondo
 from tests.support.app.installation import wait_until
 from tondo.app.api.application import GROUPS, build_app
-from tondo.app.api.console.rendering import HOME
+from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.audit.service.log import changes, verify
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.installation.audit_log import refusal_limits
-from tondo.app.installation.audit_log.record import record_refusals, settle
+from tondo.app.installation.audit_log.record import flush_audit_log, record_refusals
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
@@ -86,7 +86,7 @@ def test_hidden_things_are_refusals_but_own_mistakes_are_not(
     """The entry does not tell whether the other project's thing exists."""
     bob, ann = bearer(platform, "bob", "owner", "garden"), bearer(platform, "ann", "owner", "shop")
     paths = [f"/api/v1/resources/Deployment/{name}" for name in ("fraud", "absent")]
-    paths += [f"{HOME}/deployments/fraud"]
+    paths += [f"{CONSOLE_PATH}/deployments/fraud"]
     for path in paths:
         assert client.get(path, headers=bob).status_code == 404
     assert client.get("/api/v1/no-such-route", headers=bob).status_code == 404
@@ -163,19 +163,19 @@ def test_background_work_records_its_refusal_once(platform: Platform, client: An
 
 def test_the_console_and_websockets_record_refusals(platform: Platform, client: Any) -> None:
     """A browser that is only asked to sign in is no refusal. An expired key is named."""
-    assert client.get(f"{HOME}/deployments").status_code == 303
-    assert client.post(f"{HOME}/sign-in", data={"key": "wrong"}).status_code == 401
-    assert client.get(f"{HOME}/enter?ticket=wrong").status_code == 401
+    assert client.get(f"{CONSOLE_PATH}/deployments").status_code == 303
+    assert client.post(f"{CONSOLE_PATH}/sign-in", data={"key": "wrong"}).status_code == 401
+    assert client.get(f"{CONSOLE_PATH}/enter?ticket=wrong").status_code == 401
     viewer, tail = bearer(platform, "eve", "viewer", "shop"), "/api/jobs/a/logs/tail"
-    assert client.post(f"{HOME}/deployments/fraud", headers=viewer).status_code == 403
+    assert client.post(f"{CONSOLE_PATH}/deployments/fraud", headers=viewer).status_code == 403
     assert client.post("/api/jobs/", json={}, headers=viewer).status_code == 403
     with pytest.raises(WebSocketDisconnect), client.websocket_connect(tail):
         pass
     client.app.state.refusals.write()
     assert counted(platform) == {
-        ("unknown", f"{HOME}/sign-in"): 1,
-        ("unknown", f"{HOME}/enter"): 1,
-        ("key:eve", f"{HOME}/deployments/fraud"): 1,
+        ("unknown", f"{CONSOLE_PATH}/sign-in"): 1,
+        ("unknown", f"{CONSOLE_PATH}/enter"): 1,
+        ("key:eve", f"{CONSOLE_PATH}/deployments/fraud"): 1,
         ("key:eve", "/api/jobs/"): 1,
         ("unknown", tail): 1,
     }
@@ -253,13 +253,13 @@ def test_a_flood_is_bounded_counted_exactly_and_hides_nobody(
             sent.update(["key:bob", "unknown"])
         clock.advance(20 * MINUTE - 1)
     for is_final in (False, True):
-        settle(platform, is_final=is_final)
+        flush_audit_log(platform, is_final=is_final)
         counts, listed = counted(platform) + counted(platform, "failed"), Counter[str]()
         for (actor, _), count in counts.items():
             listed[actor] += count
         assert listed == sent
         assert (counts["key:bob", "/b"], counts["unknown", "/a"]) == (1, 1)
-    assert settle(platform) == []
+    assert flush_audit_log(platform) == []
     assert len(platform.home.changes.read_text().splitlines()) <= 2 * 2 * (20 + 2 * 24) + 2
     assert {row["problem"] for row in verify(platform)} == {""}
     clock.advance(DAY)

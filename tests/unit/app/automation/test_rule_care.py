@@ -224,7 +224,7 @@ def test_a_champion_is_compared_with_the_one_before(event: str, bench: Ruled) ->
     assert "champion.version is 2" in bench.why("Waited")
 
 
-def test_a_time_is_about_the_champion_of_then(bench: Ruled) -> None:
+def test_a_scheduled_rule_uses_the_current_champion(bench: Ruled) -> None:
     """A model that was just trained again is not too old, though the one before was."""
     bench.register()
     bench.rule(when="schedule", cron="0 3 * * *", only_if="champion.age > 5", then="retrain")
@@ -236,7 +236,7 @@ def test_a_time_is_about_the_champion_of_then(bench: Ruled) -> None:
     assert not bench.look()
 
 
-def test_a_champion_becomes_so_once(bench: Ruled) -> None:
+def test_a_champion_event_fires_once(bench: Ruled) -> None:
     """A move of the alias to where it is already is no event."""
     bench.rule(when="champion")
     bench.register()
@@ -247,7 +247,7 @@ def test_a_champion_becomes_so_once(bench: Ruled) -> None:
 
 
 @pytest.mark.parametrize("action", ["deploy", "promote", "retire"])
-def test_a_rule_brings_back_nothing_that_people_took_back(action: str, bench: Ruled) -> None:
+def test_a_rule_respects_manual_reverts(action: str, bench: Ruled) -> None:
     """Not even if it looks at the same version every night."""
     bench.register()
     bench.register(champion=False)
@@ -347,7 +347,7 @@ def test_retiring_deletes_all_deployments_or_none(bench: Ruled) -> None:
     assert len(bench.catalog.list("Deployment")) == 3
 
 
-def test_a_long_look_is_continued(bench: Ruled) -> None:
+def test_a_slow_poll_resumes(bench: Ruled) -> None:
     """The control loop has more to do than to apply rules, of which none is forgotten."""
     begin = bench.train
 

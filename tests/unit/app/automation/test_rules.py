@@ -15,7 +15,7 @@ from tests.support.app.rule_bench import Ruled
 from tests.support.deadly import Deadly, Killed
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.alerting import list_alerts
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.resources import Resource, make, read_yaml
@@ -114,7 +114,7 @@ def test_a_killed_loop_acts_once(
     changes = [(bench.catalog, name) for name in ("order", "set_status", "write")]
     for place, name in (
         *changes,
-        *((bench.gallery, "move_alias"), (AlertBook, "tell"), (bench, "train")),
+        *((bench.gallery, "move_alias"), (AlertStore, "tell"), (bench, "train")),
     ):
         monkeypatch.setattr(place, name, deadly.around(getattr(place, name)))
     bench.register()

@@ -25,13 +25,13 @@ from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training_quota import refuse_over_quota
-from tondo.app.times import read_moment, written
+from tondo.app.runs.service.training_quota import check_training_quota
+from tondo.app.times import format_time, parse_time
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
 
 FAMILY = "shop.returned"
-BEGAN = read_moment("2026-12-21T12:00:00Z")
+BEGAN = parse_time("2026-12-21T12:00:00Z")
 NEW_YORK, LORD_HOWE = "America/New_York", "Australia/Lord_Howe"
 
 
@@ -47,9 +47,9 @@ NEW_YORK, LORD_HOWE = "America/New_York", "Australia/Lord_Howe"
 )
 def test_daylight_saving(cron: str, day: str, times: list[str]) -> None:
     """Skipped times of day come late, repeated ones once; hourly schedules keep their pace."""
-    first = read_moment(day)
+    first = parse_time(day)
     found = times_between(cron, NEW_YORK, first, first + 5 * HOUR)
-    assert [written(at)[11:16] for at in found] == times
+    assert [format_time(at)[11:16] for at in found] == times
 
 
 @functools.cache
@@ -162,7 +162,7 @@ def test_missed_times_are_made_up_for_once_or_skipped(world: World, missed: str,
     assert world.look(MINUTE) == runs
 
 
-def test_new_data_and_models_are_learnt_once(world: World) -> None:
+def test_new_data_or_models_trigger_one_run(world: World) -> None:
     """Rows that came after the last run begin another, but not before the schedule has cooled."""
     world.schedule(new_data=True, upstream=["shop.other"], cool_down="1d")
     assert world.look() == 1
@@ -204,10 +204,10 @@ def test_schedules_that_are_due_together_share_the_quota(world: World, trainings
     world.look()
     assert world.look(16 * HOUR) == trainings
     assert world.look(MINUTE) == trainings
-    refuse_over_quota(world.platform, FAMILY, world.asked[-1].run_id)
+    check_training_quota(world.platform, FAMILY, world.asked[-1].run_id)
 
 
-def test_a_run_that_cannot_start_is_on_record(world: World) -> None:
+def test_a_run_that_cannot_start_is_recorded(world: World) -> None:
     """The time is not tried again and again, and the reason is there to read."""
     world.schedule(cron="0 * * * *")
     world.look()

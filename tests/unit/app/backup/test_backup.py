@@ -117,7 +117,7 @@ def test_a_later_backup_takes_room_only_for_what_is_new(shop: Path, tondo: Tondo
     assert tondo("models", "search", "alias=champion").code == 0
 
 
-def test_damage_is_told_and_costs_no_earlier_backup(shop: Path, tondo: Tondo) -> None:
+def test_damage_is_reported_and_older_backups_are_retained(shop: Path, tondo: Tondo) -> None:
     """A backup of a damaged home keeps what there is, and the whole ones before it."""
     backups = shop.parent / "backups"
     tondo("backup", backups)
@@ -143,7 +143,7 @@ def test_a_damaged_backup_changes_nothing(shop: Path, tondo: Tondo, harm: Any) -
     assert [path.name for path in shop.glob(".tondo*")] == [".tondo"]
 
 
-def test_what_cannot_be_done_says_what_to_do(
+def test_backup_and_restore_errors_have_hints(
     shop: Path, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A folder in the home, nothing to restore, and a platform that is running."""

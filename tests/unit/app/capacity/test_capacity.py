@@ -12,7 +12,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.capacity import LOAD
 from tondo.app.capacity.service.measured import load_measurements
-from tondo.app.capacity.service.nodes import copies, spares, up
+from tondo.app.capacity.service.nodes import cluster_availability, replication_factor, spares
 from tondo.app.capacity.service.plan import Plan, make_plan
 from tondo.app.capacity.service.prices import load_prices
 from tondo.app.capacity.service.workload import Workload
@@ -78,15 +78,19 @@ def test_the_first_to_break_is_told_with_a_way_out() -> None:
 )
 def test_nodes_are_up_together(nodes: int, needed: int, each: float, share: float) -> None:
     """The binomial distribution, with values from a table."""
-    assert up(nodes, needed, each) == pytest.approx(share)
+    assert cluster_availability(nodes, needed, each) == pytest.approx(share)
 
 
 def test_spares_are_as_few_as_suffice() -> None:
     """One less would not be enough."""
     for needed in (1, 10, 1_000):
         more = spares(needed, 0.999, 0.9999)
-        assert up(needed + more, needed, 0.999) >= 0.9999 > up(needed + more - 1, needed, 0.999)
-    assert (copies(0.999, 0.9999), copies(0.99, 0.9999)) == (3, 5)
+        assert (
+            cluster_availability(needed + more, needed, 0.999)
+            >= 0.9999
+            > cluster_availability(needed + more - 1, needed, 0.999)
+        )
+    assert (replication_factor(0.999, 0.9999), replication_factor(0.99, 0.9999)) == (3, 5)
 
 
 def test_a_report_replaces_what_it_has(tmp_path: Path) -> None:

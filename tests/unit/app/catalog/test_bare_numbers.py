@@ -7,7 +7,7 @@ import pytest
 from tondo.app.catalog.bare_numbers import check_bare_numbers
 from tondo.app.catalog.specs import readable_spec
 from tondo.app.errors import BadInput
-from tondo.app.times import read_moment
+from tondo.app.times import parse_time
 
 
 def check(**spec: object) -> None:
@@ -27,6 +27,6 @@ def test_a_duration_in_a_spec_needs_its_unit() -> None:
 def test_a_time_in_seconds_or_milliseconds_is_refused(text: str) -> None:
     """The hint has the time that was meant."""
     with pytest.raises(BadInput) as raised:
-        read_moment(text)
+        parse_time(text)
     assert raised.value.hint == "Write 2026-01-01T00:00:00Z."
-    assert read_moment("1767225600000000") == read_moment("2026-01-01Z")
+    assert parse_time("1767225600000000") == parse_time("2026-01-01Z")

@@ -48,7 +48,7 @@ def test_generation_counts_meanings_and_version_counts_writes(
     assert catalog.get("Project", "p") == moved
 
 
-def test_a_change_that_somebody_overtook_is_refused(catalog: Catalog) -> None:
+def test_stale_write_is_rejected(catalog: Catalog) -> None:
     """A writer that planned on an older version gets Conflict and changes nothing."""
     catalog.write([Put(project("p"), 0)])
     for late in (Put(project("p"), 0), Put(project("p"), 2), Delete("Project", "p", 2)):
@@ -65,7 +65,7 @@ def test_changes_are_made_together_or_not_at_all(catalog: Catalog) -> None:
     assert catalog.events() == ()
 
 
-def test_what_is_not_there_is_told_with_what_is(catalog: Catalog) -> None:
+def test_not_found_suggests_existing_names(catalog: Catalog) -> None:
     """NotFound names the nearest; deleting it is the same error."""
     catalog.write([Put(project("flights"), 0)])
     with pytest.raises(NotFound) as caught:
@@ -75,7 +75,7 @@ def test_what_is_not_there_is_told_with_what_is(catalog: Catalog) -> None:
         catalog.write([Delete("Project", "flight", 1)])
 
 
-def test_a_status_is_not_a_change_of_what_is_wanted(catalog: Catalog) -> None:
+def test_status_update_leaves_desired_state_unchanged(catalog: Catalog) -> None:
     """The platform's findings leave version and generation alone; a new phase is an event."""
     catalog.write([Put(project("p"), 0)], "me")
     ready = Status(1, "Steady", (Condition("Ready", True, "Steady", "m"),), {"n": 1})
@@ -86,7 +86,7 @@ def test_a_status_is_not_a_change_of_what_is_wanted(catalog: Catalog) -> None:
     assert told == [("create", "me"), ("phase", "control")]
 
 
-def test_a_resource_made_again_begins_anew(catalog: Catalog) -> None:
+def test_recreated_resource_starts_over(catalog: Catalog) -> None:
     """After a deletion nothing is left of the old one but its history."""
     catalog.write([Put(project("p"), 0)])
     catalog.set_status("Project", "p", Status(1, "Steady"))
@@ -140,7 +140,7 @@ def test_threads_lose_no_change(catalog: Catalog) -> None:
     assert catalog.get("Project", "p").version == 41
 
 
-def test_a_damaged_row_is_told(database: Database, clock: ManualClock) -> None:
+def test_damaged_row_is_reported(database: Database, clock: ManualClock) -> None:
     """A row that is not what was written is an error that names the resource."""
     with Catalog(database, clock) as catalog:
         catalog.write([Put(project("p"), 0)])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.catalog.conditions import LONGEST, evaluate
+from tondo.app.catalog.conditions import MAX_CONDITION_LENGTH, evaluate
 from tondo.app.catalog.resources import make, read_yaml
 from tondo.app.catalog.version_facts import example_facts, facts_of, metrics_in
 from tondo.app.errors import BadInput
@@ -107,11 +107,11 @@ def test_a_first_version_has_no_champion_beside_it(condition: str, holds: bool) 
         ("labels[version] == 'a'", "is not allowed"),
         ("a := 1", "is not a condition"),
         ("version > 1\0", "is not a condition"),
-        (" and ".join(["expired"] * 99), f"the limit is {LONGEST}"),
+        (" and ".join(["expired"] * 99), f"the limit is {MAX_CONDITION_LENGTH}"),
         ("(" * 220 + "expired" + ")" * 220, "condition"),
     ],
 )
-def test_what_a_condition_cannot_be_is_said_at_its_place(condition: str, what: str) -> None:
+def test_invalid_condition_names_the_offending_part(condition: str, what: str) -> None:
     """With the part that is wrong, and what was probably meant."""
     with pytest.raises(BadInput) as refused:
         make("Rule", "r", {"given": "m", "when": "version", "only_if": condition})

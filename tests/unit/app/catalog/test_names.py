@@ -15,7 +15,7 @@ from tondo.app.control.service import apply_arguments
 from tondo.app.data.operations.features import read_values
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
-from tondo.app.projects.service.applying import changing
+from tondo.app.projects.service.applying import open_change
 from tondo.app.projects.service.loading.paths import load_paths
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -148,7 +148,7 @@ def test_the_second_of_two_that_apply_at_once_gets_names_of_its_own(tondo: Tondo
         assert tondo("init", name).code == 0
     platform = open_platform()
     resources, whole, _ = load_paths([Path("bob")], ())
-    with changing(platform, resources, whole, "bob") as late:
+    with open_change(platform, resources, whole, "bob") as late:
         resources, whole, _ = load_paths([Path("ann")], ())
         late.commands.ask("apply", {**apply_arguments(resources, whole), "actor": "ann"})
         done = late.apply()

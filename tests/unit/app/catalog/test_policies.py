@@ -64,14 +64,14 @@ def test_vectors_have_no_substitute() -> None:
     assert "returns embedding" in refused([*found, make("Deployment", "v", vectors)]).what
 
 
-def test_who_stands_in_is_needed() -> None:
+def test_fallback_model_is_a_dependency() -> None:
     """Its deployment cannot be deleted under the one that counts on it."""
     found = {resource.address: resource for resource in resources(fraud={"model": "simple"})}
     assert dependents_of(found["Deployment/the-simple"], found.values()) == ["Deployment/the-fraud"]
     assert dependents_of(found["Deployment/the-fraud"], found.values()) == []
 
 
-def test_replicas_are_told_what_is_not_as_usual() -> None:
+def test_replicas_receive_non_default_policies() -> None:
     """The tier of the project, the deadline and the fallback; for other models nothing."""
     found = resources(fraud={"constant": 0.5})
     found.append(make("Deployment", "plain", {"family": "shop.fraud", "model": "plain"}))

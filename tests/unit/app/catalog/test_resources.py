@@ -14,7 +14,7 @@ from tondo.app.catalog.documents import (
     status_from,
 )
 from tondo.app.catalog.kinds import kind_of
-from tondo.app.catalog.resources import Condition, Resource, Status, Stored, make, read_yaml
+from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource, make, read_yaml
 from tondo.app.errors import BadInput
 
 HEAD = "apiVersion: tondo/v1\nkind: {kind}\nmetadata: {{name: x}}\nspec: {spec}\n"
@@ -99,7 +99,7 @@ def test_documents_are_separate_resources() -> None:
         (HEAD.format(kind="Rule", spec="{given: m, then: explode}"), "spec.then"),
     ],
 )
-def test_what_is_wrong_is_told_with_its_place(text: str, said: str) -> None:
+def test_errors_name_the_file_and_field(text: str, said: str) -> None:
     """Every error names the file and the field, and has a hint."""
     with pytest.raises(BadInput) as caught:
         read_yaml(text, "f.yaml")
@@ -163,7 +163,7 @@ def test_a_kind_may_be_written_as_people_do(text: str) -> None:
     assert kind_of("model families") == "ModelFamily"
 
 
-def test_words_do_not_change_the_meaning() -> None:
+def test_metadata_changes_are_not_semantic() -> None:
     """Description, labels and owner are text; the spec is meaning."""
     old = make("Deployment", "d", {"family": "f"})
     said = make("Deployment", "d", {"family": "f"}, description="words", labels={"a": "b"})
@@ -196,12 +196,12 @@ def test_words_do_not_change_the_meaning() -> None:
         detail=st.dictionaries(texts, st.integers(0, 5) | texts | st.none(), max_size=3),
     )
 )
-def test_a_status_survives_the_trip(status: Status) -> None:
+def test_status_round_trip(status: Status) -> None:
     """A status is the same after it was data."""
     assert status_from(status_data(status)) == status
 
 
-def test_a_resource_survives_the_trip() -> None:
+def test_resource_round_trip() -> None:
     """A resource is the same after it was data."""
     made = make("Monitor", "m", {"family": "f"}, owner="o", labels={"a": "b"}, project="p")
     assert resource_from(resource_data(made)) == made
@@ -209,7 +209,7 @@ def test_a_resource_survives_the_trip() -> None:
 
 def test_a_document_has_stable_keys() -> None:
     """Scripts rely on these names."""
-    stored = Stored(make("Project", "p", {}), 2, 3, 0, 1_000_000)
+    stored = StoredResource(make("Project", "p", {}), 2, 3, 0, 1_000_000)
     document = document_of(stored)
     assert list(document) == ["apiVersion", "kind", "metadata", "spec", "status"]
     assert list(document["metadata"]) == [

@@ -12,11 +12,16 @@ import pytest
 from tests.support.app.online_jobs import nothing
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.definitions import library_of
-from tondo.app.catalog.deployment_status import Candidate, Progress, status_of
-from tondo.app.catalog.experiment_status import RUNNING, Course, status_of_course, stopped
-from tondo.app.catalog.resources import Status, make, of_definition
+from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_of
+from tondo.app.catalog.experiment_status import (
+    RUNNING,
+    ExperimentState,
+    mark_stopped,
+    to_experiment_status,
+)
+from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
-from tondo.app.catalog.view_versions import Defined, readers_in
+from tondo.app.catalog.view_versions import ActiveDefinitions, readers_in
 from tondo.app.data.service.online import bring_online
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
@@ -63,8 +68,8 @@ def catalog(tmp_path: Path) -> Iterator[Catalog]:
     """A catalog in which the view has had two meanings."""
     with Catalog(tmp_path / "catalog.db", ManualClock()) as opened:
         parts = [CARD, PAID, OLD]
-        *_, view = opened.write([Put(of_definition(each), 0) for each in parts])
-        opened.write([Put(of_definition(NOW), view.version)])
+        *_, view = opened.write([Put(resource_from_definition(each), 0) for each in parts])
+        opened.write([Put(resource_from_definition(NOW), view.version)])
         yield opened
 
 
@@ -85,13 +90,13 @@ def deploy(catalog: Catalog, **versions: int) -> None:
     deployment = make("Deployment", "fraud", {"family": "shop.fraud"})
     known = {stored.resource.name: stored.version for stored in catalog.list("Deployment")}
     catalog.write([Put(deployment, known.get("fraud", 0))])
-    catalog.set_status("Deployment", "fraud", status_of(Progress(**held), 0, Status()))
+    catalog.set_status("Deployment", "fraud", status_of(RolloutProgress(**held), 0, Status()))
 
 
 def kept(catalog: Catalog, gallery: MemoryGallery) -> list[FeatureView]:
     """What is brought up to date beside the views of now."""
     library = library_of((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
-    return Defined(library, readers_in(catalog, gallery)).kept_views()
+    return ActiveDefinitions(library, readers_in(catalog, gallery)).retained_views()
 
 
 @pytest.mark.parametrize("role", ["serving", "previous", "target"])
@@ -114,9 +119,9 @@ def test_an_experiment_keeps_what_its_versions_have_learned(
     arms = [{"name": "now"}, {"name": "old", "version": 1}]
     catalog.write([Put(make("Experiment", "e", {"model": "fraud", "arms": arms}), 0)])
     versions = tuple(Candidate(each.version, each.digest) for each in gallery.list("shop.fraud"))
-    course = Course(RUNNING, 1, versions[::-1])
-    for now, views in ((course, [OLD]), (stopped(course, "its end time has passed", 1), [])):
-        catalog.set_status("Experiment", "e", status_of_course(now, Status(), 0))
+    course = ExperimentState(RUNNING, 1, versions[::-1])
+    for now, views in ((course, [OLD]), (mark_stopped(course, "its end time has passed", 1), [])):
+        catalog.set_status("Experiment", "e", to_experiment_status(now, Status(), 0))
         assert kept(catalog, gallery) == views
 
 
@@ -124,14 +129,14 @@ def test_a_pin_keeps_a_meaning(catalog: Catalog, gallery: MemoryGallery) -> None
     """A service, or a request view, that names a fingerprint gets that meaning for good."""
     pin = f"spending@{OLD.fingerprint}"
     pinned = FeatureService("pinned", [f"{pin}:mean"])
-    catalog.write([Put(of_definition(pinned), 0)])
+    catalog.write([Put(resource_from_definition(pinned), 0)])
     assert kept(catalog, gallery) == [OLD]
     library = library_of((s.resource for s in catalog.list()), catalog.replaced("FeatureView"))
     (part,) = resolve(library, "pinned").views
     assert (part.role, part.view, part.features) == ("spending", OLD, ("mean",))
     catalog.write([Delete("FeatureService", "pinned", 1)])
     asked = RequestView("asked", {"amount": float}, {"x": col("amount") / ref(f"{pin}:mean")})
-    catalog.write([Put(of_definition(asked), 0)])
+    catalog.write([Put(resource_from_definition(asked), 0)])
     assert kept(catalog, gallery) == [OLD]
 
 
@@ -147,15 +152,15 @@ def test_a_removed_view_is_kept_for_its_readers(catalog: Catalog, gallery: Memor
 def test_going_back_and_forth_is_one_meaning(catalog: Catalog, gallery: MemoryGallery) -> None:
     """What was replaced and came back is the view of now, and nothing beside it."""
     deploy(catalog, serving=1)
-    catalog.write([Put(of_definition(OLD), 2)])
+    catalog.write([Put(resource_from_definition(OLD), 2)])
     assert kept(catalog, gallery) == []
-    catalog.write([Put(of_definition(NOW), 3)])
+    catalog.write([Put(resource_from_definition(NOW), 3)])
     assert kept(catalog, gallery) == [OLD]
 
 
 def test_words_replace_nothing(catalog: Catalog) -> None:
     """Another description is no other meaning, and the history shows no definitions."""
-    catalog.write([Put(of_definition(replace(NOW, description="words")), 2)])
+    catalog.write([Put(resource_from_definition(replace(NOW, description="words")), 2)])
     assert len(catalog.replaced("FeatureView")) == 1
     assert [set(event.data) for event in catalog.events("FeatureView")] == [
         {"fingerprint", "project"}
@@ -219,12 +224,14 @@ def test_one_command_brings_both_meanings_online(tondo_home: Path) -> None:
     platform.lake().create(source_table(PAID))
     pin = f"spending@{OLD.fingerprint}"
     with platform.catalog_writer("the test") as catalog:
-        *_, view = catalog.write([Put(of_definition(each), 0) for each in (CARD, PAID, OLD)])
-        catalog.write([Put(of_definition(NOW), view.version)])
+        *_, view = catalog.write(
+            [Put(resource_from_definition(each), 0) for each in (CARD, PAID, OLD)]
+        )
+        catalog.write([Put(resource_from_definition(NOW), view.version)])
         with pytest.raises(BadInput, match=f"{pin} is not used by any"):
             bring_online(platform, pin, NOON, nothing)
         assert "kept" not in bring_online(platform, "spending", NOON, nothing)
-        catalog.write([Put(of_definition(FeatureService("pinned", [f"{pin}:mean"])), 0)])
+        catalog.write([Put(resource_from_definition(FeatureService("pinned", [f"{pin}:mean"])), 0)])
     done = bring_online(platform, "spending", NOON, nothing)
     assert done["view"] == f"spending@{NOW.fingerprint}"
     assert [each["view"] for each in done["kept"]] == [pin]

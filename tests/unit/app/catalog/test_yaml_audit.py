@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tondo.app.catalog.resources import WRITTEN, make, read_yaml
+from tondo.app.catalog.resources import YAML_KINDS, make, read_yaml
 from tondo.app.catalog.specs import readable_spec
 from tondo.app.errors import BadInput, SettingsError
 from tondo.app.installation.settings import load_settings
@@ -91,7 +91,7 @@ def is_among(value: Any, meanings: tuple[Any, ...]) -> bool:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("kind", WRITTEN)
+@pytest.mark.parametrize("kind", YAML_KINDS)
 def test_no_field_of_a_resource_is_silently_misread(kind: str, tmp_path: Path) -> None:
     """Misspelt, blank, repeated, or with a value of each type."""
     spec = readable_spec(kind, make(kind, "x", SMALLEST[kind]).spec)

@@ -12,12 +12,12 @@ import yaml
 from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.installation.current_project import project_here
-from tondo.app.installation.settings import CONFIGS, changed_settings, recorded_settings
+from tondo.app.installation.settings import CONFIGS, recorded_settings, reload_settings
 from tondo.app.llm.service.assembly import load_config
 from tondo.app.llm.service.evaluation import Grading, read_cases
 from tondo.app.llm.service.prompt_files import read_prompt, read_schema
 from tondo.app.projects.service.training_settings import read_settings
-from tondo.features.values.yaml_text import read_yaml_text, typed
+from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.serving.models.chain import Chain
 from tondo.training.tuning.space import read_space
@@ -103,18 +103,20 @@ def test_a_repeated_key_is_refused_with_both_lines() -> None:
 def test_ordinary_yaml_is_read_as_before() -> None:
     """PyYAML is the reference for every file that ships with the product."""
     for file in (*CONFIGS.glob("*.yaml"), *CONFIGS.glob("capacity/*.yaml")):
-        assert typed(read_yaml_text(file.read_text())) == yaml.safe_load(file.read_text()), file
+        assert parse_unquoted(read_yaml_text(file.read_text())) == yaml.safe_load(
+            file.read_text()
+        ), file
 
 
 def test_settings_and_project_names(tmp_path: Path) -> None:
     """Switches accept every spelling, text stays text, and a second group is not dropped."""
     usual = recorded_settings({}, tmp_path)
     text = "http: {auth: yes}\nstream: {kafka_tls: on, kafka_user: 010}\nserving: {grpc_port: off}"
-    _, applied, waiting = changed_settings(usual, written(tmp_path, text), {})
+    _, applied, waiting = reload_settings(usual, written(tmp_path, text), {})
     assert "stream.kafka_tls" in applied + waiting
-    assert changed_settings(usual, written(tmp_path, text), {})[0].stream.kafka_user == "010"
+    assert reload_settings(usual, written(tmp_path, text), {})[0].stream.kafka_user == "010"
     with pytest.raises(TondoError, match="'http' is already set"):
-        changed_settings(usual, written(tmp_path, "http: {port: 1}\nhttp: {auth: on}"), {})
+        reload_settings(usual, written(tmp_path, "http: {port: 1}\nhttp: {auth: on}"), {})
     written(tmp_path, "kind: Project\nmetadata: {name: no}", "project.yml")
     assert project_here(tmp_path) == "no"
 

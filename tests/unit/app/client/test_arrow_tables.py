@@ -55,7 +55,7 @@ def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any
         (5, "rows of type int"),
     ],
 )
-def test_rows_that_are_no_table_are_refused(rows: Any, what: str) -> None:
+def test_non_tabular_rows_are_rejected(rows: Any, what: str) -> None:
     """The message names the column, the row and the value."""
     with pytest.raises(BadInput) as error:
         arrow_table(rows)

@@ -16,7 +16,7 @@ import tondo
 from tondo.app.client.display import Listing
 from tondo.features import BadInput
 from tondo.features.frames.frame import read_rows
-from tondo.features.offline.splits import EntitySplit, rows_of
+from tondo.features.offline.splits import EntitySplit, select_split
 
 DEFINITIONS = """
 import tondo.features as f
@@ -92,8 +92,8 @@ def test_splits_do_not_depend_on_the_type_of_text(store: tondo.Store) -> None:
     sets = [store.create_set(form, "by_code:n", shares={"a": 50}) for form in forms]
     assert len({tuple(each.table("a")["code"].to_pylist()) for each in sets}) == 1
     half, old = EntitySplit(("code",), 0, 500), pa.array(codes, pa.large_string())
-    as_numbers = rows_of(pa.table({"code": range(40)}), "", half)["code"].cast(old.type)
-    assert rows_of(pa.table({"code": old}), "", half)["code"] == as_numbers
+    as_numbers = select_split(pa.table({"code": range(40)}), "", half)["code"].cast(old.type)
+    assert select_split(pa.table({"code": old}), "", half)["code"] == as_numbers
 
 
 @pytest.mark.parametrize("form", [pd.DataFrame, pl.DataFrame, pa.table, dict])

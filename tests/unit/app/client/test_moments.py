@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.app.catalog.specs import read_duration as from_yaml
-from tondo.app.client.session import pairs
+from tondo.app.client.session import parse_pairs
 from tondo.app.data.service.ingest import typed_value
 from tondo.app.errors import BadInput, Usage, usage
-from tondo.app.times import read_as_of, read_duration, read_moment, read_span, written
+from tondo.app.times import format_time, parse_time, read_as_of, read_duration, read_span
 from tondo.features.durations import DAY, MINUTE
 
 FIRST, LAST = (
@@ -26,15 +26,15 @@ offsets = st.integers(min_value=-14 * 60, max_value=14 * 60)
 def test_a_moment_survives_being_written(moment: datetime) -> None:
     """Reading what was written gives the same microsecond."""
     micros = (moment - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1)
-    assert read_moment(written(micros)) == micros
-    assert read_moment(str(micros)) == micros
+    assert parse_time(format_time(micros)) == micros
+    assert parse_time(str(micros)) == micros
 
 
 @given(moments, offsets)
 def test_the_offset_does_not_change_the_moment(moment: datetime, minutes: int) -> None:
     """The same moment in another zone is the same number."""
     there = moment.astimezone(timezone(timedelta(minutes=minutes)))
-    assert read_moment(there.isoformat()) == read_moment(moment.isoformat())
+    assert parse_time(there.isoformat()) == parse_time(moment.isoformat())
 
 
 @pytest.mark.parametrize(
@@ -43,16 +43,16 @@ def test_the_offset_does_not_change_the_moment(moment: datetime, minutes: int) -
 def test_what_names_no_moment_is_refused(text: str) -> None:
     """A naive time, nonsense and a number beyond the calendar are errors, not guesses."""
     with pytest.raises(BadInput):
-        read_moment(text)
+        parse_time(text)
 
 
 def test_the_hint_for_a_date_is_a_moment() -> None:
     """What the hint shows is taken, as is the date with a zone: the day's first moment."""
     with pytest.raises(BadInput) as caught:
-        read_moment("2013-11-01")
+        parse_time("2013-11-01")
     shown = caught.value.hint.split()[1]
-    assert written(read_moment(shown)) == "2013-11-01T00:00:00Z"
-    assert read_moment("2013-11-01Z") == read_moment(shown)
+    assert format_time(parse_time(shown)) == "2013-11-01T00:00:00Z"
+    assert parse_time("2013-11-01Z") == parse_time(shown)
     assert read_span("2013-11-01Z") == read_span("2013-11-01")
     assert read_as_of("2013-11-01Z") == read_as_of("2013-11-01")
 
@@ -107,10 +107,10 @@ def test_a_text_of_another_type_is_refused(text: str, dtype: str) -> None:
 
 def test_pairs_are_split_at_the_first_equals() -> None:
     """A value may hold equals signs and may be empty; a name may not."""
-    assert pairs(["a=b=c", "d="], "--key") == {"a": "b=c", "d": ""}
+    assert parse_pairs(["a=b=c", "d="], "--key") == {"a": "b=c", "d": ""}
     for text in ("a", "=b", ""):
         with pytest.raises(Usage):
-            pairs([text], "--key")
+            parse_pairs([text], "--key")
 
 
 def test_what_was_typed_wrong_is_wrong_usage() -> None:

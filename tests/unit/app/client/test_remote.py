@@ -28,9 +28,9 @@ from tondo.app.client.connection import Connection
 from tondo.app.client.remote import Remote
 from tondo.app.errors import AppError, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.installation.http import problem
+from tondo.app.installation.http import error_from_response
 from tondo.app.installation.jobs import work
-from tondo.app.installation.jobs.work import Desk
+from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.runs.service import training
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
@@ -152,7 +152,7 @@ def test_large_files_arrive_whole(
     file.write_bytes(random.Random(7).randbytes(2_500))
     found = Connection(remote._connection.url, remote._connection.key)
     id = found.send(file)
-    desk = Desk(platform.home.work)
+    desk = OperationStore(platform.home.work)
     assert desk.file("key:me", id).read_bytes() == file.read_bytes()
     assert desk.file("key:me", id).name == "rows.csv.gz"
     with pytest.raises(Conflict, match="has 2,500 bytes, not 7"):
@@ -165,14 +165,14 @@ def test_large_files_arrive_whole(
 @pytest.mark.parametrize(("status", "may_retry"), [(500, False), (503, True)])
 def test_an_error_of_the_prediction_service_keeps_its_status(status: int, may_retry: bool) -> None:
     """The control API passes it on, and does not invite a retry of what a model cannot answer."""
-    error = problem(httpx.Response(status, json={"detail": "the model failed"}))
+    error = error_from_response(httpx.Response(status, json={"detail": "the model failed"}))
     assert isinstance(error, Unavailable), "what callers of earlier releases catch"
     assert (status_of(error)[0], bool(headers_of(error))) == (status, may_retry)
 
 
 def test_work_that_was_killed_says_so(platform: Platform) -> None:
     """Nobody waits for ever for a result that cannot come; old folders go."""
-    desk = Desk(platform.home.work)
+    desk = OperationStore(platform.home.work)
     id = desk.begin("me", platform.home.root, LISTING)
     pid = int((desk.folder / id / "process").read_text().split()[0])
     os.killpg(os.getpgid(pid), signal.SIGKILL)
@@ -309,21 +309,21 @@ def test_a_file_that_cannot_be_written_is_refused_first(tmp_path: Path, out: str
 
 def test_old_files_go_whoever_looks(platform: Platform) -> None:
     """Each request looks for them, and so does the control plane, at the same time."""
-    desk = Desk(platform.home.work)
+    desk = OperationStore(platform.home.work)
     kept, *others = [desk.receive("me", "rows.csv", b"") for _ in range(100)]
     for id in others:
         os.utime(desk.folder / id, (0, 0))
     with ThreadPoolExecutor(8) as together:
-        assert any(together.map(lambda _: desk.tidy(), range(8)))
+        assert any(together.map(lambda _: desk.remove_expired(), range(8)))
     assert [each.name for each in desk.folder.iterdir()] == [kept]
-    assert not desk.tidy()
+    assert not desk.remove_expired()
 
 
 def test_files_leave_room_for_the_platform(
     platform: Platform, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its catalog and its lake are on the same disk, and any viewer may send files."""
-    desk = Desk(platform.home.work)
+    desk = OperationStore(platform.home.work)
     id = desk.receive("me", "rows.csv", b"a")
     monkeypatch.setattr(work, "_SPARE", 10**15)
     with pytest.raises(Unavailable, match="disk is almost full"):
@@ -369,7 +369,7 @@ def test_whoever_waits_for_work_survives_a_restart(
 
 def test_work_does_not_end_with_the_process_that_began_it(platform: Platform) -> None:
     """Ray kills the children of a worker that ends, as the API does whenever it is updated."""
-    desk = Desk(platform.home.work)
+    desk = OperationStore(platform.home.work)
     id = desk.begin("me", platform.home.root, LISTING)
     pid = int((desk.folder / id / "process").read_text().split()[0])
     assert pid not in {child.pid for child in psutil.Process().children()}
@@ -416,8 +416,8 @@ def test_commands_work_elsewhere_or_say_that_they_cannot(
 
 def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyPatch) -> None:
     """Others can begin work while somebody has begun much."""
-    desk = Desk(platform.home.work)
-    monkeypatch.setattr(Desk, "_is_running", lambda desk, place: True)
+    desk = OperationStore(platform.home.work)
+    monkeypatch.setattr(OperationStore, "_is_running", lambda desk, place: True)
     for _ in range(4):
         desk.receive("me", "rows.csv", b"")
     with pytest.raises(Unavailable, match="4 of your operations"):

@@ -16,7 +16,7 @@ import yaml
 
 from tests.conftest import ROOT, Tondo
 from tests.servers.process import missing
-from tondo.app.cluster.service.kubernetes.export import Written, export
+from tondo.app.cluster.service.kubernetes.export import KubernetesExport, export
 from tondo.app.errors import SettingsError
 from tondo.app.installation import node_environment
 from tondo.app.installation.settings import load_settings
@@ -39,13 +39,13 @@ Objects = dict[tuple[str, str], Any]
 
 
 @pytest.fixture(scope="module")
-def written(tmp_path_factory: pytest.TempPathFactory) -> Written:
+def written(tmp_path_factory: pytest.TempPathFactory) -> KubernetesExport:
     """The files for an installation on servers."""
     return export(load_settings(environ=SERVERS), tmp_path_factory.mktemp("k8s"), "example.com/t:1")
 
 
 @pytest.fixture(scope="module")
-def objects(written: Written) -> Objects:
+def objects(written: KubernetesExport) -> Objects:
     """The manifests by kind and name."""
     made = yaml.safe_load_all(written.files[0].read_text())
     return {(one["kind"], one["metadata"]["name"]): one for one in made}

@@ -26,14 +26,19 @@ from tests.support.app.installation import wait_until
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
 from tondo.app.access.keys import ensure_operator_key, write_private
-from tondo.app.access.provider_secrets import bring_back
+from tondo.app.access.provider_secrets import load_provider_secrets
 from tondo.app.cluster.service.down import down
 from tondo.app.cluster.service.head import head_environment
-from tondo.app.cluster.service.ports import check_ports, holder, is_free, needed_ports
-from tondo.app.cluster.service.processes import end, lives, processes_of
+from tondo.app.cluster.service.ports import (
+    check_ports,
+    describe_port_owner,
+    is_free,
+    required_ports,
+)
+from tondo.app.cluster.service.processes import is_process_alive, processes_of, terminate_processes
 from tondo.app.cluster.service.up import up
 from tondo.app.diagnostics.service.doctor import Finding, examine
-from tondo.app.diagnostics.service.status import Live, _actors, _serving, status
+from tondo.app.diagnostics.service.status import ClusterSnapshot, _actors, _serving_rows, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.cluster import (
     Cluster,
@@ -51,7 +56,7 @@ from tondo.features.definitions.library import Library
 @pytest.fixture
 def platform(monkeypatch: pytest.MonkeyPatch) -> Platform:
     """An empty installation whose ports are free ones."""
-    for needed in needed_ports(open_platform().settings):
+    for needed in required_ports(open_platform().settings):
         monkeypatch.setenv(needed.variable, str(free_port()))
     return open_platform()
 
@@ -134,13 +139,13 @@ def test_a_port_taken_on_every_interface_is_not_free() -> None:
         port = server.getsockname()[1]
         assert not is_free(port)
     assert is_free(port)
-    assert holder(port) == "a process that this user cannot see"
+    assert describe_port_owner(port) == "a process that this user cannot see"
 
 
 def test_every_port_has_a_setting_that_moves_it(platform: Platform) -> None:
     """The variables that errors name exist, and moved every port in this very test."""
-    ports = [needed.port for needed in needed_ports(platform.settings)]
-    assert ports == [int(os.environ[n.variable]) for n in needed_ports(platform.settings)]
+    ports = [needed.port for needed in required_ports(platform.settings)]
+    assert ports == [int(os.environ[n.variable]) for n in required_ports(platform.settings)]
 
 
 def test_a_cluster_is_what_was_written(platform: Platform) -> None:
@@ -258,7 +263,7 @@ def heads(platform: Platform) -> list[int]:
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):
             found += [process.pid] if process.environ().get("TONDO_HOME") == home else []
-    return [pid for pid in found if pid != os.getpid() and lives(psutil.Process(pid))]
+    return [pid for pid in found if pid != os.getpid() and is_process_alive(psutil.Process(pid))]
 
 
 def test_up_that_takes_too_long_leaves_nothing(
@@ -321,8 +326,8 @@ def test_a_process_that_will_not_end_is_made_to(platform: Platform) -> None:
         assert process.stdout is not None
         process.stdout.readline()
         stubborn = psutil.Process(process.pid)
-        assert end([stubborn], grace_s=0.2) == []
-        assert not lives(stubborn)
+        assert terminate_processes([stubborn], grace_s=0.2) == []
+        assert not is_process_alive(stubborn)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows such a process as a zombie")
@@ -339,7 +344,7 @@ def test_a_process_is_ended_even_if_its_main_thread_is_gone() -> None:
         try:
             wait_until(lambda: process.status() == psutil.STATUS_ZOMBIE, 30, "the thread ends")
             assert not is_free(port)
-            assert end([process], grace_s=5) == []
+            assert terminate_processes([process], grace_s=5) == []
             assert is_free(port)
         finally:
             child.kill()
@@ -384,7 +389,7 @@ def test_only_the_gateway_gets_the_secrets_of_its_providers(
     shared = head_environment(open_platform(), "c0ffee")
     assert {"WEATHER_KEY", "EMBEDDING_KEY"} == _keys_in(shared)
     monkeypatch.delenv("PROVIDER_KEY")
-    bring_back(platform.home.provider_secrets)
+    load_provider_secrets(platform.home.provider_secrets)
     assert os.environ.pop("PROVIDER_KEY") == "provider_key"
 
 
@@ -530,7 +535,7 @@ def test_status_shows_the_cache_actors_that_the_settings_ask_for(
 ) -> None:
     """Each has a row, and one that does not live is down."""
     actors = {"tondo:cache:0": "ALIVE", "tondo:predictions": "ALIVE"}
-    live = Live(actors, {}, {}, {}, ())
+    live = ClusterSnapshot(actors, {}, {}, {}, ())
     assert [
         row.process for row in _actors(platform.settings, Library.from_definitions([]), live)
     ] == ["tondo:predictions"]
@@ -547,8 +552,8 @@ def test_as_many_replicas_as_the_load_needs_are_right(
     """Between the two numbers of the settings status finds nothing to explain."""
 
     def told(running: int | None) -> tuple[str, str, str]:
-        live = Live({}, {}, {}, {0: ("RUNNING", running)}, ())
-        (row,) = _serving(open_platform().settings, live)
+        live = ClusterSnapshot({}, {}, {}, {0: ("RUNNING", running)}, ())
+        (row,) = _serving_rows(open_platform().settings, live)
         return row.desired, row.running, row.why
 
     monkeypatch.setenv("TONDO_SERVING_REPLICAS", "2")

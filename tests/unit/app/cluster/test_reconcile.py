@@ -10,7 +10,13 @@ import pytest
 from tests.support.app.control_bench import FAMILY
 from tests.support.app.control_bench import ControlBench as Bench
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.deployment_status import Candidate, Progress, Verdict, progress_of, status_of
+from tondo.app.catalog.deployment_status import (
+    Candidate,
+    RolloutProgress,
+    ValidationVerdict,
+    progress_of,
+    status_of,
+)
 from tondo.app.catalog.resources import Status, make
 from tondo.app.cluster.policy.reconcile import (
     Desired,
@@ -24,7 +30,7 @@ from tondo.app.cluster.policy.reconcile import (
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Unavailable
 from tondo.app.installation.actor_names import PREDICTIONS
-from tondo.app.monitoring.service.served_check import keep_check
+from tondo.app.monitoring.service.served_check import save_check
 from tondo.training.gallery import ModelVersion
 
 
@@ -53,7 +59,7 @@ def test_a_constant_does_not_stand_in_for_several_numbers(bench: Bench) -> None:
     bench.register()
     bench.deploy(fallback={"constant": 0.5})
     bench.plane.step()
-    bench.judge.refused[2] = Verdict(answers="classes")
+    bench.judge.refused[2] = ValidationVerdict(answers="classes")
     bench.register()
     bench.plane.step()
     assert (bench.phase, bench.served) == ("Degraded", {1})
@@ -82,7 +88,7 @@ def test_a_deployment_waits_for_its_first_version(bench: Bench) -> None:
 
 def test_a_refused_candidate_leaves_the_last_good_version_serving(steady: Bench) -> None:
     """A candidate that fails validation is told to the owner and never reaches a replica."""
-    steady.judge.refused[2] = Verdict("one byte is wrong")
+    steady.judge.refused[2] = ValidationVerdict("one byte is wrong")
     steady.register()
     steady.plane.step()
     assert (steady.phase, steady.served) == ("Degraded", {1})
@@ -92,7 +98,7 @@ def test_a_refused_candidate_leaves_the_last_good_version_serving(steady: Bench)
 
 def test_a_version_takes_over_when_its_features_are_online(steady: Bench) -> None:
     """Until then the version before it answers, and the status says what to run."""
-    steady.judge.refused[2] = Verdict(hint="Run: tondo features materialize spending")
+    steady.judge.refused[2] = ValidationVerdict(hint="Run: tondo features materialize spending")
     steady.clock.moment += 50 * 365 * 86_400_000_000
     steady.register()
     steady.plane.step()
@@ -110,7 +116,9 @@ def test_a_version_takes_over_when_its_features_are_online(steady: Bench) -> Non
 
 def test_a_version_that_does_not_know_its_inputs_waits_for_a_decision(steady: Bench) -> None:
     """It names them, and somebody can promote it all the same."""
-    steady.judge.refused[2] = Verdict(unfamiliar="amount (PSI 2.1, by chance at most 0.1)")
+    steady.judge.refused[2] = ValidationVerdict(
+        unfamiliar="amount (PSI 2.1, by chance at most 0.1)"
+    )
     steady.register()
     steady.plane.step()
     assert (steady.phase, steady.served) == ("Validating", {1})
@@ -123,7 +131,7 @@ def test_a_version_that_does_not_know_its_inputs_waits_for_a_decision(steady: Be
 
 def test_a_first_version_waits_for_no_features(bench: Bench) -> None:
     """Some prediction is better than none, and each answer names the missing features."""
-    bench.judge.refused[1] = Verdict(hint="Run: tondo features materialize spending")
+    bench.judge.refused[1] = ValidationVerdict(hint="Run: tondo features materialize spending")
     bench.register()
     bench.deploy()
     bench.plane.step()
@@ -132,7 +140,7 @@ def test_a_first_version_waits_for_no_features(bench: Bench) -> None:
 
 def test_a_refusal_that_may_pass_is_tried_again(bench: Bench) -> None:
     """A verdict marked to be tried again is asked for once more after a minute."""
-    bench.judge.refused[1] = Verdict("the store was away", again=True)
+    bench.judge.refused[1] = ValidationVerdict("the store was away", again=True)
     bench.register()
     bench.deploy()
     bench.plane.step()
@@ -157,7 +165,7 @@ def test_a_new_version_waits_for_a_check_of_what_is_served(bench: Bench) -> None
         (None, 0, 0), (0, 0, 0), (100, 3, 0), (100, 0, 2 * hours), (100, 0, 0)
     ]:  # fmt: skip
         if values is not None:
-            keep_check(bench.platform.home, bench.platform.clock, "s", values, mismatches)
+            save_check(bench.platform.home, bench.platform.clock, "s", values, mismatches)
         bench.clock.moment += age + 61_000_000
         bench.plane.step()
         reasons.append(bench.message)
@@ -276,12 +284,12 @@ def test_changed_services_are_pushed() -> None:
 
 def test_progress_survives_the_catalog() -> None:
     """What the loop remembers is the same after a trip through a status."""
-    progress = Progress(
+    progress = RolloutProgress(
         phase="Degraded",
         generation=3,
         target=Candidate(2, "b" * 64),
         serving=Candidate(1, "a" * 64),
-        verdict=Verdict("why", "hint", again=True),
+        verdict=ValidationVerdict("why", "hint", again=True),
         since=5,
         message="m",
         operator_message="o",

@@ -11,7 +11,7 @@ import pytest
 from tests.support.features.online_commands import installation
 from tests.support.features.online_world import VIEW, Store, plan
 from tests.unit.conftest import Exporter
-from tondo.app.cluster.service.replica import Loader, make_replica
+from tondo.app.cluster.service.replica import ReplicaLoader, make_replica
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_data
@@ -32,14 +32,14 @@ def test_shared_caches_are_not_older_than_a_streamed_window(
                        features={"n": count().over(window * MINUTE)})  # fmt: skip
     library = Library.from_definitions([view, FeatureService("svc", [view])])
     store, cached = Store(), Store()
-    loader = Loader(store, cached, ManualClock(0), cache_us=0, shared_us=5 * MINUTE)
+    loader = ReplicaLoader(store, cached, ManualClock(0), cache_us=0, shared_us=5 * MINUTE)
     loader.service(to_data(resolve(library, "svc"))).reader.read([{"k": "a"}], [0])
     assert (len(store.asked), len(cached.asked)) == (not is_cached, is_cached)
 
 
 def test_a_reader_is_shared_and_goes_with_the_last_who_has_it() -> None:
     """The cells in its cache are not in the budget for models: they must not outlive them."""
-    loader = Loader(Store(), Store(), ManualClock(0), cache_us=MINUTE, shared_us=MINUTE)
+    loader = ReplicaLoader(Store(), Store(), ManualClock(0), cache_us=MINUTE, shared_us=MINUTE)
     data = to_data(plan(VIEW))
     one, other = loader.service(data), loader.service(data)
     assert one.reader is other.reader

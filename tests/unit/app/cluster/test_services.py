@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from dataclasses import replace
 
-from tondo.app.alerts.policy.outages import Stopped, part_findings
+from tondo.app.alerts.policy.outages import ComponentProblems, component_findings
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.check_failures import Unknown
 from tondo.app.cluster.service.optional_services import _resume, resume_services
@@ -55,7 +55,7 @@ def test_a_service_that_stays_down_raises_an_alert(tondo):
     set_started(platform.home, MLFLOW, True)
     assert check() == Unknown()
     platform.clock.advance(2 * MINUTE)
-    (alert,) = part_findings(Stopped(services=check()))["service"]
+    (alert,) = component_findings(ComponentProblems(services=check()))["service"]
     assert alert.text == "the GenAI Gateway is down"
     assert ServiceCheck(platform, lambda: running)() == Unknown()
     running.append(GATEWAY)

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from tests.support.app.plan import edit
-from tondo.app.catalog.dependents import needs_of
-from tondo.app.catalog.resources import Stored, make, of_definition
+from tondo.app.catalog.dependents import dependencies_of
+from tondo.app.catalog.resources import StoredResource, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.errors import BadInput, Conflict, DefinitionError, NotFound
 from tondo.app.installation.table_size import TableSize
-from tondo.app.projects.service.loading.paths import Loaded, load_path
+from tondo.app.projects.service.loading.paths import LoadedPath, load_path
 from tondo.features import RequestView, ref
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import MemoryGallery, ModelVersion, to_data
@@ -36,7 +36,7 @@ def service(catalog: Catalog) -> ControlService:
     return ControlService(catalog, MemoryGallery(ManualClock()), lambda: sizes)
 
 
-def apply(service: ControlService, loaded: Loaded) -> dict[str, str]:
+def apply(service: ControlService, loaded: LoadedPath) -> dict[str, str]:
     """Applies what was loaded; address → action of what changed."""
     whole = [loaded.project] if loaded.whole else []
     done = service.ask("apply", {**apply_arguments(loaded.resources, whole), "actor": "me"})
@@ -175,7 +175,7 @@ def test_a_project_cannot_take_away_what_another_needs(
 def test_a_request_view_needs_the_views_that_it_reads() -> None:
     """A feature computed from another view's keeps that view."""
     view = RequestView("risk", {"amount": float}, {"twice": ref("spending:mean_3h") * 2.0})
-    assert "FeatureView/spending" in needs_of(of_definition(view))
+    assert "FeatureView/spending" in dependencies_of(resource_from_definition(view))
 
 
 def test_definitions_that_do_not_fit_are_refused_whole(
@@ -188,13 +188,13 @@ def test_definitions_that_do_not_fit_are_refused_whole(
     file = load_path(shop / "definitions.py")
     entity = next(r for r in file.resources if r.kind == "Entity")
     with pytest.raises(DefinitionError, match="two conflicting definitions"):
-        apply(service, Loaded("shop", (entity,), whole=False))
+        apply(service, LoadedPath("shop", (entity,), whole=False))
     assert {s.version for s in catalog.list()} == {1}
 
 
 def test_a_move_between_projects_is_told() -> None:
     """A resource that another project asks for says so."""
-    stored = Stored(make("Project", "p", {}, project="a"), 1, 1, 0, 0)
+    stored = StoredResource(make("Project", "p", {}, project="a"), 1, 1, 0, 0)
     changes = plan([stored], [make("Project", "p", {}, project="b")]).changes
     assert changes[0].consequences == ("moves from project 'a' to 'b'",)
 

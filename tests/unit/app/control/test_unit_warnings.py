@@ -12,7 +12,7 @@ import tondo.features as f
 from tests.support.app.unit_warnings import resources, unit_warnings
 from tests.support.features.durations import IDLE, LATE, RIGHT_WITH_A_WARNING, SOURCE, WEEK_US, view
 from tondo.app.catalog.changes import MEANING
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import StoredResource
 from tondo.app.control.plan import plan
 from tondo.app.control.warnings.units import UnitCheck, bare_number_warnings
 from tondo.features.language.expressions import Lit
@@ -63,7 +63,7 @@ def test_a_plan_corrects_a_view_of_a_source_without_a_schema() -> None:
     """It is a change of meaning, although the fingerprint is not known yet."""
     source = replace(SOURCE, schema=None)
     old, new = (view(source, x=f.count().where(week < LATE)) for week in (OLD_WEEK, f.days(7)))
-    applied = [Stored(each, 1, 1, 0, 0) for each in resources(old.entity, source, old)]
+    applied = [StoredResource(each, 1, 1, 0, 0) for each in resources(old.entity, source, old)]
     planned = plan(applied, resources(new))
     assert [change.action for change in planned.changes] == [MEANING]
     assert "This change corrects it" in planned.warnings[0]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.data.service.ingest import put_in
+from tondo.app.data.service.ingest import ingest_source
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features import Library, Source
@@ -23,8 +23,8 @@ def test_the_setting_says_how_far_ahead_a_row_may_be(tmp_path: Path) -> None:
     path.write_text("at\n2013-11-01T12:30:00Z\n2013-11-01T14:00:00Z\n")
     library = Library()
     library.add(SOURCE)
-    done = put_in(platform, library, "taps", [path], advance=lambda *step: None)
+    done = ingest_source(platform, library, "taps", [path], advance=lambda *step: None)
     assert (done["rows"], done["refused"]) == (1, 1)
     span = (NOON - 12 * HOUR, NOON - 12 * HOUR + DAY)
-    done = put_in(platform, library, "taps", [path], span=span, advance=lambda *step: None)
+    done = ingest_source(platform, library, "taps", [path], span=span, advance=lambda *step: None)
     assert (done["rows"], done["refused"], done["replaced"]) == (1, 1, 1)

@@ -18,8 +18,8 @@ from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.library import resolve
 from tondo.features.errors import BadInput
 from tondo.features.offline import staged_join
-from tondo.features.offline.dated_spine import Dates, write_dated_spine
-from tondo.features.offline.join import in_this_process, run_join
+from tondo.features.offline.dated_spine import DateRange, write_dated_spine
+from tondo.features.offline.join import run_join, thread_runner
 from tondo.features.offline.spine import spine_parts
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
@@ -125,7 +125,7 @@ def test_every_bad_value_is_counted_once(
     store.ingest("s", events)
     platform = open_platform(home=tmp_path / "home")
     plan, rows = resolve(platform.library(), "v:*,r:*"), pa.Table.from_pylist(spine)
-    out, run = tmp_path / "out.parquet", in_this_process()
+    out, run = tmp_path / "out.parquet", thread_runner()
     bad = run_join(plan, platform.lake(), rows, out, run, 2, always_staged=is_staged).bad_values
     assert min(errors, nans) > 0
     assert bad.errors == Counter(dict.fromkeys(("v:parsed", "v:filled", "r:twice"), errors))
@@ -212,6 +212,6 @@ def test_a_key_cannot_be_the_time_column(store: Any, tmp_path: Path) -> None:
     platform = open_platform(home=tmp_path / "home")
     plan, out = resolve(platform.library(), "v:total"), tmp_path / "out.arrow"
     with pytest.raises(BadInput, match="'k' cannot be the time column"):
-        write_dated_spine(plan, platform.lake(), Dates(0, 10), out, "k")
+        write_dated_spine(plan, platform.lake(), DateRange(0, 10), out, "k")
     with pytest.raises(BadInput, match="'k' cannot be the time column"):
         next(spine_parts(pa.Table.from_pylist(SPINE), plan, "k"))

@@ -16,7 +16,7 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.app.data.service.lake import maintain, needed_snapshots, tables
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.times import written
+from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY
 from tondo.features.errors import NotFound
@@ -55,7 +55,7 @@ def test_a_corrected_day_and_the_table_before_it(paid: Tondo) -> None:
     """A day is replaced by a file; a join can still read the lake as it was before."""
     first, told = joined(paid)
     assert (first.endswith("Z,2,2"), told["asOf"]) == (True, None)
-    moment = written(time.time_ns() // 1_000)
+    moment = format_time(time.time_ns() // 1_000)
     Path("right.csv").write_text(HEADER + "a,8.0,2013-01-01T01:00:00Z\n")
     done = paid("features", "ingest", "payments", "right.csv", "--replace", "2013-01-01")
     assert (done.code, done.out) == (0, "1 row into lake.payments, replacing 2\n")
@@ -69,7 +69,7 @@ def test_a_corrected_day_and_the_table_before_it(paid: Tondo) -> None:
     assert kinds == ["replace", "append"]
 
 
-def test_what_cannot_be(paid: Tondo) -> None:
+def test_invalid_commands_fail_with_a_hint(paid: Tondo) -> None:
     """Wrong ranges, times and tables are told with a hint, and change nothing."""
     replace = "features ingest payments paid.csv --replace"
     for arguments, code in (
@@ -86,7 +86,7 @@ def test_what_cannot_be(paid: Tondo) -> None:
     assert paid("lake", "list", "-o", "json").data[0]["rows"] == 2
 
 
-def test_a_lake_is_looked_after(paid: Tondo) -> None:
+def test_lake_maintenance(paid: Tondo) -> None:
     """Small files become one; a trial only says what would be done."""
     for number in range(3):
         Path("more.csv").write_text(HEADER + f"a,{number},2013-01-02T00:00:00Z\n")
@@ -105,7 +105,7 @@ def later(platform: Platform, micros: int) -> Platform:
     return replace(platform, clock=ManualClock(platform.clock.now() + micros))
 
 
-def test_old_predictions_go_if_the_project_says_so(paid: Tondo, shop: Path) -> None:
+def test_predictions_expire_with_project_retention(paid: Tondo, shop: Path) -> None:
     """Also those of versions with other features; the logs of other projects stay."""
     platform, now = open_platform(), time.time_ns() // 1_000
     family = make("ModelFamily", "shop.m", {"service": "s"}, project="shop")
@@ -124,7 +124,7 @@ def test_old_predictions_go_if_the_project_says_so(paid: Tondo, shop: Path) -> N
     assert [lake.scan(name).num_rows for name in names] == [1, 1, 2]
 
 
-def test_what_is_needed_stays(paid: Tondo, shop: Path, tmp_path: Path) -> None:
+def test_snapshots_in_use_are_retained(paid: Tondo, shop: Path, tmp_path: Path) -> None:
     """A training set can be made again after years, and a version's tail be read; then they go."""
     platform = open_platform()
     library = platform.library()

@@ -25,7 +25,7 @@ from tests.support.app.online_jobs import (
 from tests.support.logged import logged
 from tests.support.training.made_packages import put
 from tests.unit.conftest import create_table
-from tondo.app.data.service.ingest import put_in
+from tondo.app.data.service.ingest import ingest_source
 from tondo.app.data.service.online import get_online, land, materialize
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
@@ -51,8 +51,8 @@ from tondo.features.testing import ManualClock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import LoadedModel, Scored, Version
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.models.model import LoadedModel, ScoreResult, Version
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
 
 COLUMNS = [f"{role}__{name}" for role in ("spent", "prev") for name in VIEW.features]
@@ -190,7 +190,7 @@ def test_one_materialization_of_a_view_at_a_time(platform: Platform) -> None:
     assert (first["version"], materialize(platform, VIEW, NOON, nothing)["version"]) == (1, 2)
 
 
-def test_rows_of_files_that_are_not_online_are_said(tondo: Tondo, shop: Path) -> None:
+def test_unmaterialized_file_rows_are_reported(tondo: Tondo, shop: Path) -> None:
     """A stream does not have them: when they come in, and when a cut leaves them out."""
     definitions, table = shop / "definitions.py", 'table="lake.payments"'
     streamed = definitions.read_text().replace(table, f'{table}, stream="p"')
@@ -220,8 +220,8 @@ def served_and_logged(platform: Platform, spoil: float | None = None, at: int = 
     served = reader.read(rows, [at] * 3)
     if spoil is not None:
         served[2].values[1] = spoil
-    scored = Scored([0.5] * 3, served, degradation_of(shape.outputs, served))
-    records = logged(Entry("r", loaded.version, loaded.plan, rows, at, scored, 7))
+    scored = ScoreResult([0.5] * 3, served, degradation_of(shape.outputs, served))
+    records = logged(PredictionEntry("r", loaded.version, loaded.plan, rows, at, scored, 7))
     create_table(platform.lake(), "lake.predictions_f", records)
 
 
@@ -236,7 +236,7 @@ def test_what_was_served_is_checked(online: Platform) -> None:
     assert [column["column"] for column in found["columns"]][:2] == ["spent__n", "spent__mean"]
 
 
-def test_a_value_that_is_not_what_it_should_be_is_named(online: Platform) -> None:
+def test_a_mismatched_value_is_reported(online: Platform) -> None:
     """The column, and how far it is off."""
     served_and_logged(online, spoil=24.0)
     found = check(online, LIBRARY, "svc", nothing)
@@ -246,7 +246,7 @@ def test_a_value_that_is_not_what_it_should_be_is_named(online: Platform) -> Non
     assert wrong["smape"] == pytest.approx(1.0 / 2)
 
 
-def test_a_model_is_held_to_what_it_has_learned(online: Platform) -> None:
+def test_a_model_is_checked_against_its_training_definitions(online: Platform) -> None:
     """A view that means something else by now does not make wrong what was served before."""
     served_and_logged(online)
     doubled = {**VIEW.features, "mean": mean(col("x") * 2)}
@@ -289,7 +289,7 @@ def test_replaced_history_is_no_mismatch(online: Platform) -> None:
     right = online.home.root / "right.parquet"
     pq.write_table(events_table(SOURCE, [{**EVENTS[0], "x": 5.0}]), right)
     span = (NOON - 3 * HOUR, NOON - HOUR)
-    done = put_in(online, LIBRARY, SOURCE.name, [right], span=span, advance=nothing)
+    done = ingest_source(online, LIBRARY, SOURCE.name, [right], span=span, advance=nothing)
     assert (done["rows"], done["replaced"]) == (1, 1)
     found = check(online, LIBRARY, "svc", nothing)
     assert (found["values"], found["mismatches"]) == (0, 0)

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.online_commands import installation
-from tondo.app.catalog.deployment_status import STEADY, Candidate, Progress, status_of
-from tondo.app.catalog.resources import Status, make, of_definition
+from tondo.app.catalog.deployment_status import STEADY, Candidate, RolloutProgress, status_of
+from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.control.plan import plan
-from tondo.app.data.service.outage_snapshots import is_due, take
+from tondo.app.data.service.outage_snapshots import is_due, take_snapshots
 from tondo.features import FeatureService, count
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import Definition
@@ -26,7 +26,7 @@ def test_a_view_without_a_table_holds_up_no_other(tmp_path: Path) -> None:
     early = replace(VIEW, name="early", source=coming)
     services = [FeatureService("one", [early]), FeatureService("two", [VIEW])]
     definitions: list[Definition] = [PAIR, SOURCE, coming, VIEW, early, *services]
-    resources = [of_definition(each) for each in definitions]
+    resources = [resource_from_definition(each) for each in definitions]
     resources.append(make("Project", "shop", {"tier": 1}))
     for name in ("one", "two"):
         resources.append(make("ModelFamily", f"shop.{name}", {"service": name}))
@@ -35,7 +35,7 @@ def test_a_view_without_a_table_holds_up_no_other(tmp_path: Path) -> None:
         catalog.write(plan([], resources).writes, "test")
     library = Library.from_definitions([VIEW, early, *services])
     assert is_due(platform, library)
-    assert [each["keys"] for each in take(platform, library, nothing)] == [2]
+    assert [each["keys"] for each in take_snapshots(platform, library, nothing)] == [2]
     assert not is_due(platform, library)
 
 
@@ -49,13 +49,13 @@ def test_a_model_of_the_first_tier_keeps_what_it_has_learned(tmp_path: Path) -> 
     with platform.catalog_writer("test") as catalog:
         for view in (VIEW, wider):
             service = FeatureService("s", [view])
-            parts = [of_definition(each) for each in (PAIR, SOURCE, view, service)]
+            parts = [resource_from_definition(each) for each in (PAIR, SOURCE, view, service)]
             catalog.write(plan(catalog.list(), [*parts, tier, family, deployment]).writes, "test")
-        serving = Progress(phase=STEADY, serving=Candidate(1, "d"), target=Candidate(1, "d"))
+        serving = RolloutProgress(phase=STEADY, serving=Candidate(1, "d"), target=Candidate(1, "d"))
         catalog.set_status("Deployment", "d", status_of(serving, 0, Status()))
     platform.lake().create(source_table(SOURCE))
     learned = Lineage(features={"v": VIEW.fingerprint})
     with platform.gallery_writer("test") as gallery:
         gallery.create(ModelVersion("shop.f", "d" * 64, "s", lineage=learned))
-    taken = take(platform, platform.library(), nothing)
+    taken = take_snapshots(platform, platform.library(), nothing)
     assert [each["view"] for each in taken] == [view_id(wider), view_id(VIEW)]

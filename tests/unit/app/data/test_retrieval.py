@@ -14,8 +14,8 @@ import pytest
 from tests.conftest import Tondo
 from tondo.app.installation.compose import open_platform
 from tondo.features.errors import BadInput
-from tondo.features.offline.dated_spine import Dates
-from tondo.features.offline.splits import EntitySplit, entity_splits, rows_of
+from tondo.features.offline.dated_spine import DateRange
+from tondo.features.offline.splits import EntitySplit, entity_splits, select_split
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
 HOURS = 72
@@ -103,7 +103,7 @@ def test_wrong_usage_says_so(paid: Path, tondo: Tondo) -> None:
         assert (ran.code, "Hint" in ran.err, out.exists()) == (2, True, False), wrong
 
 
-def test_a_label_is_joined_and_its_lack_dropped(paid: Path, tondo: Tondo) -> None:
+def test_labels_are_joined_and_unlabeled_rows_dropped(paid: Path, tondo: Tondo) -> None:
     """The card's next payment within two hours; a row without one stays with null, or goes."""
     spine, out = asked([("c0", 10), ("c1", 10), ("c9", 10)], paid / "spine.parquet"), paid / "o.csv"
     out = paid / "out.parquet"
@@ -131,7 +131,7 @@ def test_a_large_spine_is_not_held_in_memory(
     assert pq.read_table(paid / "staged.parquet").equals(pq.read_table(paid / "held.parquet"))
 
 
-def test_a_key_that_is_no_text_is_refused(paid: Path, tondo: Tondo) -> None:
+def test_a_key_with_invalid_utf8_is_rejected(paid: Path, tondo: Tondo) -> None:
     """As a terminal gives it that speaks another encoding."""
     ran = tondo("features", "get", "fraud", "--key", "card=\udcff")
     assert (ran.code, "UTF-8" in ran.err) == (2, True)
@@ -173,7 +173,7 @@ def test_a_training_set_is_listed_shown_and_made_again(paid: Path, tondo: Tondo)
     assert out.read_bytes() == Path(shown["data"]).read_bytes()
 
 
-def test_what_cannot_be_made_again_says_why(paid: Path, tondo: Tondo) -> None:
+def test_a_failed_rebuild_reports_the_reason(paid: Path, tondo: Tondo) -> None:
     """Erased, a table that is gone, or other bytes: each has its answer, and exit code 1."""
     spine = asked([("c1", 10), ("c2", 10)], paid / "spine.parquet")
     id = tondo("sets", "create", "--spine", spine, "--features", "fraud", "-o", "json").data["id"]
@@ -204,7 +204,9 @@ def test_no_entity_is_on_both_sides() -> None:
     keys = [f"k{i % 200}" for i in range(1_000)]
     rows = pa.table({"k": [*keys, None], "n": [i % 3 for i in range(1_001)]})
     splits = entity_splits(("k",), {"fit": 700, "test": 300})
-    parts = {name: rows_of(rows, "t", split)["k"].to_pylist() for name, split in splits.items()}
+    parts = {
+        name: select_split(rows, "t", split)["k"].to_pylist() for name, split in splits.items()
+    }
     assert not set(parts["fit"]) & set(parts["test"])
     assert sorted(parts["fit"] + parts["test"]) == sorted(keys)
     assert 100 < len(set(parts["fit"])) < 180
@@ -216,8 +218,8 @@ def test_no_entity_is_on_both_sides() -> None:
 
 def test_dates_are_bounded() -> None:
     """The end does not belong to them; without a step it is the one time."""
-    assert Dates(0, 10, 4).times() == [0, 4, 8]
-    assert Dates(0, 8, 4).times() == [0, 4]
-    assert Dates(0, 8).times() == [8]
+    assert DateRange(0, 10, 4).times() == [0, 4, 8]
+    assert DateRange(0, 8, 4).times() == [0, 4]
+    assert DateRange(0, 8).times() == [8]
     with pytest.raises(BadInput, match="too many"):
-        Dates(0, 10**9, 1).times()
+        DateRange(0, 10**9, 1).times()

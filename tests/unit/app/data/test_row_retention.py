@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.app.erasure_teams import apply, source
 from tondo.app.catalog.resources import make
-from tondo.app.data.service.row_retention import Limit, RowRetention
+from tondo.app.data.service.row_retention import RetentionLimit, RowRetention
 from tondo.app.installation.compose import open_platform
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY
@@ -18,17 +18,17 @@ from tondo.features.durations import DAY
 @pytest.mark.parametrize(
     ("table", "time", "expected"),
     [
-        ("lake.own", "at", Limit("at", DAY)),
-        ("lake.forever", "at", Limit()),
-        ("lake.week", "at", Limit("at", 7 * DAY)),
-        ("lake.week", "known", Limit()),
-        ("lake.week_dead_letters", "at", Limit()),
-        ("lake.predictions_m", "at", Limit()),
-        ("lake.predictions_m_v0123abcd", "at", Limit()),
+        ("lake.own", "at", RetentionLimit("at", DAY)),
+        ("lake.forever", "at", RetentionLimit()),
+        ("lake.week", "at", RetentionLimit("at", 7 * DAY)),
+        ("lake.week", "known", RetentionLimit()),
+        ("lake.week_dead_letters", "at", RetentionLimit()),
+        ("lake.predictions_m", "at", RetentionLimit()),
+        ("lake.predictions_m_v0123abcd", "at", RetentionLimit()),
     ],
 )
 def test_a_short_keep_on_a_table_of_another_project(
-    tondo_home: Path, table: str, time: str, expected: Limit, is_applied: bool
+    tondo_home: Path, table: str, time: str, expected: RetentionLimit, is_applied: bool
 ) -> None:
     """Also if maintenance is run with only the definitions of one project."""
     platform, model = open_platform(None), make("ModelFamily", "m", {"service": "s"})

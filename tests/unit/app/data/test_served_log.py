@@ -35,12 +35,12 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import NOWHERE, Position, Served
-from tondo.features.online.consistency import AT, Logged
+from tondo.features.online.consistency import AT, LoggedRows
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import LoadedModel, Scored, Version
+from tondo.serving.models.model import LoadedModel, ScoreResult, Version
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit
 from tondo.training.spine import LABEL
 
@@ -98,8 +98,10 @@ def log(
     """Logs one answer with these rows, as a replica does."""
     loaded = model(family, plan(name))
     served = [one for _, one in rows]
-    scored = Scored([0.5] * len(rows), served, degradation_of(loaded.plan.outputs, served))
-    entry = Entry(id, loaded.version, loaded.plan, [row for row, _ in rows], 101, scored, 7)
+    scored = ScoreResult([0.5] * len(rows), served, degradation_of(loaded.plan.outputs, served))
+    entry = PredictionEntry(
+        id, loaded.version, loaded.plan, [row for row, _ in rows], 101, scored, 7
+    )
     create_table(lake, table_name(family), logged(entry))
 
 
@@ -112,7 +114,7 @@ def served(
     return Served(values, [states] * 8, [substitutes] * 8, positions, at)
 
 
-def gathered(lake: MemoryLake) -> Logged | None:
+def gathered(lake: MemoryLake) -> LoggedRows | None:
     """What any version was served of the service."""
     return logged_rows(lake, plan(), served_versions(lake, "svc"))
 
@@ -226,7 +228,7 @@ def test_nothing_was_logged(others: bool) -> None:
     assert gathered(lake) is None
 
 
-def test_of_a_large_log_a_part_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_log_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is spread over the whole time."""
     lake = MemoryLake()
     log(lake, "fam", *((ROW, served(VALUES, at=1_000 * number)) for number in range(200)))

@@ -10,13 +10,13 @@ import pytest
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tondo.app.catalog.resources import make
 from tondo.app.deployments.policy.dedicated_replicas import (
-    GRADUATES_AFTER,
-    RETURNS_AFTER,
+    HIGH_LOAD_DELAY,
+    LOW_LOAD_DELAY,
+    LoadSample,
+    LoadState,
     Stage,
-    Weight,
-    Work,
     next_stage,
-    weighed,
+    update_load_state,
 )
 from tondo.app.errors import BadInput
 from tondo.features.durations import MINUTE, SECOND
@@ -139,7 +139,7 @@ def test_a_heavy_model_graduates_and_comes_back(bench: ControlBench) -> None:
         for _ in range(2 * minutes):
             bench.clock.moment += MINUTE // 2
             worked += int(MINUTE // 2 * 2 * share)
-            bench.own.worked = Work(bench.clock.moment, 2, {FAMILY: worked})
+            bench.own.worked = LoadSample(bench.clock.moment, 2, {FAMILY: worked})
             bench.plane.step()
         return [stage for _, stage in bench.own.moves[before:]]
 
@@ -155,21 +155,21 @@ def test_a_heavy_model_graduates_and_comes_back(bench: ControlBench) -> None:
 
 def test_a_weight_changes_only_after_some_minutes() -> None:
     """A moment on the other side begins the time anew."""
-    weight = weighed(Weight(), 0.9, SECOND)
-    assert weight == Weight(since=SECOND)
-    assert weighed(weight, 0.2, MINUTE) == Weight()
-    assert weighed(weight, 0.9, SECOND + GRADUATES_AFTER) == Weight(is_heavy=True)
-    light = weighed(Weight(is_heavy=True), 0.0, SECOND)
-    assert weighed(light, 0.0, RETURNS_AFTER) == light
-    assert weighed(light, 0.0, SECOND + RETURNS_AFTER) == Weight()
+    weight = update_load_state(LoadState(), 0.9, SECOND)
+    assert weight == LoadState(since=SECOND)
+    assert update_load_state(weight, 0.2, MINUTE) == LoadState()
+    assert update_load_state(weight, 0.9, SECOND + HIGH_LOAD_DELAY) == LoadState(is_heavy=True)
+    light = update_load_state(LoadState(is_heavy=True), 0.0, SECOND)
+    assert update_load_state(light, 0.0, LOW_LOAD_DELAY) == light
+    assert update_load_state(light, 0.0, SECOND + LOW_LOAD_DELAY) == LoadState()
 
 
 def test_a_share_is_of_the_time_that_replicas_had() -> None:
     """Not of their work: a model that is alone and hardly asked is not heavy."""
-    before = Work(0, 2, {"m": 500})
-    assert Work(1_000, 2, {"m": 1_500}).share_since(before, "m") == 0.5
-    assert Work(1_000, 2, {"m": 100}).share_since(before, "m") == 0  # a replica was replaced
-    assert Work(0, 2, {"m": 900}).share_since(before, "m") == 0
+    before = LoadSample(0, 2, {"m": 500})
+    assert LoadSample(1_000, 2, {"m": 1_500}).share_since(before, "m") == 0.5
+    assert LoadSample(1_000, 2, {"m": 100}).share_since(before, "m") == 0  # a replica was replaced
+    assert LoadSample(0, 2, {"m": 900}).share_since(before, "m") == 0
 
 
 @pytest.mark.parametrize("name", ["a b", "a\nb", "a/b", "ä", "", "-x", 'a"b', "a#b"])

@@ -12,15 +12,15 @@ import pytest
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.app.installation import wait_until
-from tondo.app.catalog.deployment_status import Replica, Slot
-from tondo.app.cluster.service.loop.world import MemoryWorld
+from tondo.app.catalog.deployment_status import Replica, ReplicaModelReport
+from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
 from tondo.features.durations import HOUR
 from tondo.serving.models.desired import DesiredState
 
 ROLLOUT = {"shadow": "1h", "steps": [25, 100], "every": "1h", "min_requests": 20}
 
 
-class Replicas(MemoryWorld):
+class Replicas(MemoryClusterRuntime):
     """Replicas as Serve runs them, but in this process."""
 
     def __init__(self, benches: Sequence[Any]) -> None:
@@ -31,7 +31,10 @@ class Replicas(MemoryWorld):
         """What each replica says about its models."""
         names = ("serving", "digest", "ready", "reason", "evidence", "generation")
         told = [[s.data() for s in b.replica.slots.status()] for b in self.benches]
-        return [{s["name"]: Slot(*(s[name] for name in names)) for s in each} for each in told]
+        return [
+            {s["name"]: ReplicaModelReport(*(s[name] for name in names)) for s in each}
+            for each in told
+        ]
 
     def push(self, state: DesiredState) -> None:
         """Gives every replica the state."""

@@ -11,12 +11,12 @@ import pytest
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.production import in_production
+from tondo.app.catalog.production import production_version
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.run_status import record, run_status
+from tondo.app.catalog.run_status import run_status, save_run
 from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService
-from tondo.app.deployments.policy.rollout import errors_are_larger, is_higher, scores_moved
+from tondo.app.deployments.policy.rollout import errors_are_larger, is_higher, score_shift
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.durations import HOUR
@@ -137,10 +137,10 @@ def test_a_version_with_other_scores_is_stopped_by_the_shadow(bench: Rollouts) -
 def test_scores_that_differ_in_the_last_digit_are_the_same() -> None:
     """Trees give few distinct scores, and two seeds hardly ever the same ones."""
     current = np.random.default_rng(0).choice([0.12, 0.18, 0.31, 0.55], 150)
-    assert scores_moved(tuple(current + 0.004), tuple(current), 0.1) == ""
-    assert scores_moved(tuple(current + 1), tuple(current), 0.5) != ""
-    assert scores_moved((0.32,) * 50, (0.31,) * 50, 0.5) == "", "one request asked again and again"
-    assert scores_moved((), (), 0.5) == ""
+    assert score_shift(tuple(current + 0.004), tuple(current), 0.1) == ""
+    assert score_shift(tuple(current + 1), tuple(current), 0.5) != ""
+    assert score_shift((0.32,) * 50, (0.31,) * 50, 0.5) == "", "one request asked again and again"
+    assert score_shift((), (), 0.5) == ""
 
 
 def test_too_few_requests_are_inconclusive(rolling: Rollouts) -> None:
@@ -246,10 +246,10 @@ def test_after_a_rollback_the_version_before_is_in_production(bench: Rollouts) -
     bench.register()
     for order in ("abort", "resume", "promote"):
         bench.plane.step()
-        assert in_production(bench.catalog, bench.gallery, FAMILY).version == 1
+        assert production_version(bench.catalog, bench.gallery, FAMILY).version == 1
         bench.order(order)
     bench.plane.step()
-    assert in_production(bench.catalog, bench.gallery, FAMILY).version == 2
+    assert production_version(bench.catalog, bench.gallery, FAMILY).version == 2
 
 
 def test_undo_moves_the_alias_back(rolling: Rollouts) -> None:
@@ -296,7 +296,7 @@ def test_a_held_version_is_not_rolled_out(bench: Rollouts) -> None:
     """What training refused to promote needs a forced promotion first."""
     bench.register(champion=False, run="r2")
     status = run_status("Succeeded", "held", 1, {"held": "log loss 0.35 against 0.07"})
-    record(bench.catalog, "r2", {"model": FAMILY}, status)
+    save_run(bench.catalog, "r2", {"model": FAMILY}, status)
     bench.deploy(version=2, rollout=ROLLOUT)
     bench.plane.step()
     assert (bench.phase, bench.served) == ("Degraded", {1})

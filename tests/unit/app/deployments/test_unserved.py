@@ -13,7 +13,12 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.operations import alerts
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.deployment_status import Candidate, Progress, Slot, Verdict
+from tondo.app.catalog.deployment_status import (
+    Candidate,
+    ReplicaModelReport,
+    RolloutProgress,
+    ValidationVerdict,
+)
 from tondo.app.catalog.resources import make
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.deployments.policy.state_machine import outage_of
@@ -37,8 +42,8 @@ def looks_served(bench: AlertBench) -> set[bool]:
     """What the condition, the status, the SLOs and the console each say."""
     stored = bench.catalog.get("Deployment", "fraud")
     serving = stored.status.condition("Serving")
-    (level,) = service_levels.measured(bench.platform)
-    health = service_levels.unhealthy(bench.platform, [stored.resource]).get("fraud")
+    (level,) = service_levels.measure_models(bench.platform)
+    health = service_levels.unhealthy_deployments(bench.platform, [stored.resource]).get("fraud")
     other = {"kind": "Source", "name": "other"}
     return {
         serving is not None and serving.status,
@@ -64,7 +69,9 @@ def test_a_chain_is_down_with_its_part(bench: AlertBench) -> None:
     """It cannot answer without it."""
     bench.deploy()
     bench.put("Chain", "both", parts=[{"name": name, "model": FAMILY} for name in "ab"])
-    assert [each.health.state for each in service_levels.measured(bench.platform)] == ["down"] * 2
+    assert [each.health.state for each in service_levels.measure_models(bench.platform)] == [
+        "down"
+    ] * 2
 
 
 @pytest.mark.parametrize("successor", ["none", "refused", "unloadable"])
@@ -74,7 +81,7 @@ def test_a_version_that_no_longer_loads_is_down(bench: AlertBench, successor: st
     bench.deploy()
     bench.tick()
     if successor == "refused":
-        bench.judge.refused[bench.register()] = Verdict("a byte is wrong")
+        bench.judge.refused[bench.register()] = ValidationVerdict("a byte is wrong")
     elif successor == "unloadable":
         bench.world.unloadable[bench.gallery.get(FAMILY, bench.register()).digest] = "no operator"
     bench.tick()
@@ -92,9 +99,12 @@ def test_a_version_that_no_longer_loads_is_down(bench: AlertBench, successor: st
 
 def test_a_replica_that_never_loaded_a_model_does_not_hide_its_failure() -> None:
     """Replicas of other tiers report every model as ready to be loaded on demand."""
-    progress = Progress(serving=Candidate(1, "a"))
-    failed, ready = {"m": Slot(None, "", False, "no file")}, {"m": Slot(1, "a", True)}
-    idle = {"m": Slot(1, "a", True, loaded=False)}
+    progress = RolloutProgress(serving=Candidate(1, "a"))
+    failed, ready = (
+        {"m": ReplicaModelReport(None, "", False, "no file")},
+        {"m": ReplicaModelReport(1, "a", True)},
+    )
+    idle = {"m": ReplicaModelReport(1, "a", True, loaded=False)}
     assert outage_of("m", progress, [idle, failed]) == "version 1 does not load: no file"
     assert outage_of("m", progress, [ready, failed]) == outage_of("m", progress, [idle]) == ""
 

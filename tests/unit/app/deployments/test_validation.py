@@ -16,7 +16,7 @@ from tests.conftest import ROOT
 from tests.support.training.hostile_models import CHANGES, as_ubjson
 from tests.support.training.learnable_flights import flights_library
 from tests.support.training.made_packages import FAMILY, Stored, store
-from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean
@@ -39,7 +39,7 @@ def with_view(tmp_path_factory: pytest.TempPathFactory) -> Stored:
     return store(tmp_path_factory.mktemp("view"), "late", "carrier_delay__mean_3h")
 
 
-def verdict(root: Path, digest: str, library: Library, family: str = FAMILY) -> Verdict:
+def verdict(root: Path, digest: str, library: Library, family: str = FAMILY) -> ValidationVerdict:
     """What is found about a candidate."""
     validate = PackageValidator(LocalArtifacts(root), lambda: library)
     return validate(family, Candidate(1, digest))
@@ -47,7 +47,7 @@ def verdict(root: Path, digest: str, library: Library, family: str = FAMILY) -> 
 
 def test_a_whole_package_of_known_features_passes(stored: Stored) -> None:
     """Nothing is wrong with what was just made."""
-    assert verdict(*stored, flights_library()) == Verdict()
+    assert verdict(*stored, flights_library()) == ValidationVerdict()
 
 
 def test_a_package_of_another_family_is_refused(stored: Stored) -> None:
@@ -79,7 +79,7 @@ def test_a_package_that_is_not_there_is_refused(stored: Stored) -> None:
 
 def test_a_view_that_is_not_applied_is_named(with_view: Stored) -> None:
     """Without its features a model cannot answer; the hint says how to apply them."""
-    assert verdict(*with_view, flights_library()) == Verdict()
+    assert verdict(*with_view, flights_library()) == ValidationVerdict()
     found = verdict(*with_view, Library())
     assert "carrier_delay is not applied" in found.refused
     assert "tondo apply" in found.hint
@@ -101,7 +101,7 @@ def test_a_meaning_that_is_kept_will_do(with_view: Stored) -> None:
     more = {**old.features, "mean_4h": mean(col("arr_delay")).over(hours(4))}
     now = FeatureView("carrier_delay", entity=old.entity, source=old.source, features=more)
     library = Library.from_definitions([FeatureService("late", [now])], earlier=[old])
-    assert verdict(*with_view, library) == Verdict()
+    assert verdict(*with_view, library) == ValidationVerdict()
     store = LocalArtifacts(with_view[0])
     validate = PackageValidator(store, lambda: library, is_online=lambda view: view != old)
     found = validate(FAMILY, Candidate(1, with_view[1]))
@@ -116,10 +116,10 @@ def test_features_that_are_not_online_are_named(with_view: Stored) -> None:
     store = LocalArtifacts(with_view[0])
     validate = PackageValidator(store, flights_library, is_online=lambda view: view.name in online)
     command = "Run: tondo features materialize carrier_delay"
-    assert validate(FAMILY, Candidate(1, with_view[1])) == Verdict(hint=command)
+    assert validate(FAMILY, Candidate(1, with_view[1])) == ValidationVerdict(hint=command)
     store.path = None  # it would be asked for the package again
     online.append("carrier_delay")
-    assert validate(FAMILY, Candidate(1, with_view[1])) == Verdict()
+    assert validate(FAMILY, Candidate(1, with_view[1])) == ValidationVerdict()
 
 
 def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> None:
@@ -140,7 +140,7 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         return "is held" if isinstance(found, Hold) else "passes"
 
     def useless(check: ConstantCheck, gates: Gates) -> str:
-        return "is held" if check.why_held(gates) else "passes"
+        return "is held" if check.hold_reason(gates) else "passes"
 
     assert useless(ConstantCheck(doubt="chance"), Gates()) == "passes"
     assert lost(0.73, Gates(max_loss=1.0)) == "passes"

@@ -11,9 +11,9 @@ from tests.support.app.downtime import door
 from tests.support.app.explaining import served
 from tests.support.training.learnable_flights import flights_frame
 from tests.support.training.learnt import learnt
-from tondo.app.diagnostics.service.logs import earlier_run_warnings, lines_in
+from tondo.app.diagnostics.service.logs import earlier_run_warnings, read_log_lines
 from tondo.app.installation.compose import open_platform
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import HOUR, SECOND
 from tondo.training.trainers.xgboost import LocalTrainer
 
@@ -38,14 +38,14 @@ def test_only_lines_of_the_platform_are_found(tmp_path: Path) -> None:
     old = tmp_path / "worker-0.err"
     old.write_text(texts[0])
     os.utime(old, (9, 9))
-    assert list(lines_in(tmp_path, 'a"1', 10)) == wanted
-    assert len(list(lines_in(tmp_path, "", 10))) == 3
+    assert list(read_log_lines(tmp_path, 'a"1', 10)) == wanted
+    assert len(list(read_log_lines(tmp_path, "", 10))) == 3
 
 
 def test_lines_from_before_a_start_are_reported_as_missing() -> None:
     """Only if the platform ran before, in the time that was asked for."""
     platform = open_platform()
-    now, ledger = platform.clock.now(), LevelLedger(platform.home.levels)
+    now, ledger = platform.clock.now(), SloLedger(platform.home.levels)
     first, stopped, second = now - 5 * HOUR, now - 3 * HOUR, now - HOUR
     ledger.observe([door("first", first, stopped)], stopped)
     assert earlier_run_warnings(platform.home, platform.clock, first / SECOND, 0) == []

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from tondo.app.diagnostics.commands.recent_traffic import between
-from tondo.app.diagnostics.commands.top_page import drawn, plain
-from tondo.app.diagnostics.service.service_levels import added_up
+from tondo.app.diagnostics.commands.recent_traffic import traffic_between
+from tondo.app.diagnostics.commands.top_page import render_overview, render_plain
+from tondo.app.diagnostics.service.service_levels import merge_traffic
 
 NAME = "flights.arrival_delay_of_the_whole_year"
 
@@ -34,7 +34,7 @@ LATER = {"failed": 2, "degraded": 10, "latencies": {"1448": 290, "11585": 108}}
 
 def test_rates_are_those_between_two_looks() -> None:
     """Counts begin with the replicas; what was before the first look does not count."""
-    lines = plain(home(0), home(10, traffic=LATER)).splitlines()
+    lines = render_plain(home(0), home(10, traffic=LATER)).splitlines()
     assert lines[1] == "All is well"
     (tier,) = [line.split() for line in lines if line.startswith("2 ")]
     assert tier == ["2", "1", "99.9%", "20%"]
@@ -48,7 +48,7 @@ def test_a_narrow_terminal_cuts_off_names_alone() -> None:
     """All figures are there at 80 columns."""
     console = Console(width=80, color_system=None)
     with console.capture() as captured:
-        console.print(drawn(home(0), home(10, traffic=LATER)))
+        console.print(render_overview(home(0), home(10, traffic=LATER)))
     lines = captured.get().splitlines()
     assert max(map(len, lines)) <= 80
     (found,) = [line.split() for line in lines if line.startswith("flights.")]
@@ -60,7 +60,7 @@ def test_what_needs_somebody_comes_first() -> None:
     """With its reason and the command that helps, as it was written."""
     needed = {"kind": "Source", "name": "[red]x", "text": "stands [bold]still", "hint": "Run: y",
               "since": "2027-01-15T07:00:00Z"}  # fmt: skip
-    told = plain(home(0), home(1) | {"needed": [needed]}).splitlines()
+    told = render_plain(home(0), home(1) | {"needed": [needed]}).splitlines()
     assert told[1:4] == [
         "1 thing to look at",
         "Source/[red]x since 2027-01-15 07:00:00Z: stands [bold]still",
@@ -71,22 +71,22 @@ def test_what_needs_somebody_comes_first() -> None:
 def test_the_same_is_said_once_for_all_that_it_is_about() -> None:
     """Nine deployments that wait for one thing are one line."""
     about = {"kind": "Deployment", "text": "waits", "hint": "", "since": None}
-    told = plain(home(0), home(1) | {"needed": [about | {"name": name} for name in "abc"]})
+    told = render_plain(home(0), home(1) | {"needed": [about | {"name": name} for name in "abc"]})
     assert "Deployment/a, Deployment/b, Deployment/c: waits\n" in told
 
 
 def test_a_replica_that_ended_takes_nothing_from_the_others() -> None:
     """Its counts are gone; there are no negative numbers."""
-    before = added_up([{"m": (5, 1, {20: 50})}, {"m": (0, 0, {20: 7, 22: 1})}])["m"]
+    before = merge_traffic([{"m": (5, 1, {20: 50})}, {"m": (0, 0, {20: 7, 22: 1})}])["m"]
     assert before == {
         "failed": 5,
         "degraded": 1,
         "latencies": {1_024: 57, 2_048: 1},
     }
-    after = added_up([{"m": (0, 2, {20: 9, 22: 4})}])["m"]
-    new = between(before, after)
+    after = merge_traffic([{"m": (0, 2, {20: 9, 22: 4})}])["m"]
+    new = traffic_between(before, after)
     assert (new.failed, new.degraded, dict(new.latencies)) == (0, 1, {2_048: 3})
-    assert (new.quantile(0.5), between(None, None).quantile(0.5)) == (2_048, None)
+    assert (new.quantile(0.5), traffic_between(None, None).quantile(0.5)) == (2_048, None)
 
 
 @pytest.mark.parametrize("options", [["--once"], []])

@@ -12,10 +12,10 @@ import pytest
 from tests.support.training.learnable_flights import flights_library
 from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
-from tondo.app.discovery.policy.words import SearchText, meant
+from tondo.app.discovery.policy.words import SearchQuery, correct_spelling
 from tondo.app.discovery.service.describe import describe
-from tondo.app.discovery.service.index import Filters
-from tondo.app.discovery.service.search import Discovery, applied_features, features_in
+from tondo.app.discovery.service.index import FeatureFilters
+from tondo.app.discovery.service.search import Discovery, applied_features, index_library
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -76,19 +76,22 @@ def library() -> Library:
 def payments() -> Iterator[Discovery]:
     """Two views of cards, one of them deprecated, and a service that reads one feature."""
     fraud = FeatureService("fraud", ["spending:rise"])
-    with features_in(Library.from_definitions([spending, old, fraud])) as known:
+    with index_library(Library.from_definitions([spending, old, fraud])) as known:
         yield known
 
 
 def found(known: Discovery, text: str, **wanted: Any) -> list[str]:
     """The features that a search shows, in order."""
-    return [row["ref"] for row in known.index.page(Filters(**wanted), search=SearchText(text)).rows]
+    return [
+        row["ref"]
+        for row in known.index.page(FeatureFilters(**wanted), search=SearchQuery(text)).rows
+    ]
 
 
 def test_every_feature_is_one_row(library: Library) -> None:
     """Features of views come with their lineage, those of requests after them."""
-    with features_in(library) as known:
-        rows = known.index.page(Filters()).rows
+    with index_library(library) as known:
+        rows = known.index.page(FeatureFilters()).rows
     assert [row["ref"] for row in rows] == [
         *("carrier_delay:mean_3h", "carrier_delay:flights_3h"),
         *("leg:distance", "leg:evening", "leg:dest"),
@@ -121,11 +124,9 @@ def test_the_best_comes_first(payments: Discovery) -> None:
     ("typed", "known"),
     [("amuont", "amount"), ("spendin_rise", None), ("frad moeny", "fraud money"), ("zzzzz", None)],
 )
-def test_a_slip_of_the_finger_is_forgiven(
-    payments: Discovery, typed: str, known: str | None
-) -> None:
+def test_typos_are_corrected(payments: Discovery, typed: str, known: str | None) -> None:
     """Each unknown word is replaced by the nearest that there is; what is right stays."""
-    other = meant(SearchText(typed), payments.index.holds, payments.index.known_words)
+    other = correct_spelling(SearchQuery(typed), payments.index.holds, payments.index.known_words)
     assert (other and other.text) == known
 
 
@@ -141,21 +142,21 @@ def test_a_slip_of_the_finger_is_forgiven(
         ({"owner": "sales", "tag": "fraud"}, 0),
     ],
 )
-def test_filters_hold_together(payments: Discovery, wanted: dict[str, Any], count: int) -> None:
+def test_filters_are_combined(payments: Discovery, wanted: dict[str, Any], count: int) -> None:
     """Every filter that is given must hold, in lists and in searches."""
-    assert payments.index.page(Filters(**wanted)).total == count
+    assert payments.index.page(FeatureFilters(**wanted)).total == count
     assert len(found(payments, "", **wanted)) == count
 
 
 def test_pages_make_up_the_whole(payments: Discovery) -> None:
     """Pages of any size, one after another, are the list, and each knows how long that is."""
-    whole = payments.index.page(Filters())
-    pages = [payments.index.page(Filters(), 2, start) for start in range(0, whole.total, 2)]
+    whole = payments.index.page(FeatureFilters())
+    pages = [payments.index.page(FeatureFilters(), 2, start) for start in range(0, whole.total, 2)]
     assert [row for page in pages for row in page.rows] == whole.rows
     assert {page.total for page in pages} == {5}
 
 
-def test_what_a_thing_is_made_of_and_who_reads_it(payments: Discovery) -> None:
+def test_descriptions_list_inputs_and_users(payments: Discovery) -> None:
     """From a column to the services and back, through features that are made of features."""
     column = describe(payments, "payments.amount")
     assert column["features"] == ["spending:amount", "spending:amount_3h", "spending:rise"]
@@ -176,7 +177,7 @@ def test_a_column_may_have_a_dot_in_its_name() -> None:
     city = last(col("address.city"))
     view = FeatureView("cities", entity=Entity("shop", key="shop"), source=first,
                        features={"city": city})  # fmt: skip
-    with features_in(Library.from_definitions([view])) as known:
+    with index_library(Library.from_definitions([view])) as known:
         for ref in ("lake.address.city", "lake.orders.address.city"):
             column = describe(known, ref)
             assert (column["column"], column["dtype"]) == ("lake.address.city", "str")
@@ -201,9 +202,9 @@ def test_a_column_may_have_a_dot_in_its_name() -> None:
         ("landings.arr_dela", "arr_delay"),
     ],
 )
-def test_what_there_is_not_gets_a_hint(library: Library, wanted: str, hint: str) -> None:
+def test_an_unknown_name_gets_a_hint(library: Library, wanted: str, hint: str) -> None:
     """The nearest view, service, feature, source or column is named."""
-    with features_in(library) as known, pytest.raises(NotFound) as caught:
+    with index_library(library) as known, pytest.raises(NotFound) as caught:
         describe(known, wanted)
     assert hint in caught.value.hint
 
@@ -229,13 +230,13 @@ def test_the_index_follows_the_catalog(tmp_path: Path, shop: Path) -> None:
     with applied_features(platform) as known:
         assert found(known, "mean_6h") == ["spending:mean_6h"]
         assert found(known, "mean_3h") == []
-        kept = (known.index.page(Filters()), known.index.readers("column/payments.amount"))
+        kept = (known.index.page(FeatureFilters()), known.index.readers("column/payments.amount"))
         with platform.catalog() as catalog:
             assert known.index.refresh(catalog.stamps(), _never) == 0
     for file in platform.home.features_index.parent.glob("features.db*"):
         file.unlink()
     with applied_features(platform) as known:
-        anew = (known.index.page(Filters()), known.index.readers("column/payments.amount"))
+        anew = (known.index.page(FeatureFilters()), known.index.readers("column/payments.amount"))
     assert kept == anew
 
 

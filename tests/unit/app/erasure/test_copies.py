@@ -19,7 +19,7 @@ from tests.support.app.erasure_teams import apply, source, view
 from tests.support.app.erasure_world import NOON, held
 from tests.support.training.made_packages import put
 from tondo.app.catalog.resources import make
-from tondo.app.data.service.origins import MADE_BY, Origin, record_origin
+from tondo.app.data.service.origins import CREATOR_PREFIX, Origin, record_origin
 from tondo.app.data.service.retrieval import JoinOptions, create_set
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.batch_predictions import predict_rows
@@ -82,7 +82,7 @@ class World:
             JoinOptions(spine, "t", label=label),
         )
         folder = Path(create_set(self.platform, plan, options, {}, ignore)["data"]).parent
-        (folder / f"{MADE_BY}bob").touch()
+        (folder / f"{CREATOR_PREFIX}bob").touch()
         return folder
 
     def predict(self, service: str, table: str, out: str = "") -> None:

@@ -37,7 +37,7 @@ from tests.support.app.erasure_world import (
 from tondo.app.backup.service.copying import backups_in
 from tondo.app.backup.service.rewriting import erase_in_backups
 from tondo.app.erasure.service.job import erase, subject_of
-from tondo.app.erasure.service.places import checkpoint_of
+from tondo.app.erasure.service.places import erase_from_checkpoint
 from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
@@ -50,8 +50,8 @@ from tondo.features.offline.training_set import (
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.checkpoint_metadata import (
     QUARANTINE,
+    load_quarantine,
     quarantine_changes,
-    saved_quarantine,
 )
 from tondo.features.stream.snapshots import Snapshots
 from tondo.features.values.keys import key_bytes
@@ -381,7 +381,10 @@ def test_what_rows_are_joined_with_goes(tmp_path: Path) -> None:
     snapshots = Snapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
     mine = frozenset({KEY.encode()})
     events = SubjectEvents(TAPS, {0: frozenset()}, frozenset())
-    assert checkpoint_of(events, 0, tmp_path / "0", snapshots, lambda _: mine, mine) == (3, 0)
+    assert erase_from_checkpoint(events, 0, tmp_path / "0", snapshots, lambda _: mine, mine) == (
+        3,
+        0,
+    )
     assert held(tmp_path, KEY) == []
 
 
@@ -393,7 +396,10 @@ def test_errors_about_events_that_the_log_has_no_more_go(tmp_path: Path) -> None
     snapshots = Snapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
     events = SubjectEvents(TAPS, {0: frozenset()}, frozenset(), first={0: 5})
     none = frozenset[bytes]()
-    assert checkpoint_of(events, 0, tmp_path / "0", snapshots, lambda _: none, none) == (1, 0)
+    assert erase_from_checkpoint(events, 0, tmp_path / "0", snapshots, lambda _: none, none) == (
+        1,
+        0,
+    )
     assert held(tmp_path, KEY) == []
     with Checkpoint(tmp_path / "0") as checkpoint:
-        assert saved_quarantine(checkpoint) == {7: "of somebody else"}
+        assert load_quarantine(checkpoint) == {7: "of somebody else"}

@@ -17,7 +17,7 @@ from tests.support.app.erasure_world import KEY, NOON, held
 from tests.support.logged import bare, kept
 from tondo.app.catalog.resources import make
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
-from tondo.app.installation.audit_log.record import PLATFORM, put_on_record, recorded_changes
+from tondo.app.installation.audit_log.record import PLATFORM, record_change, recorded_changes
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService, FeatureView, col, count, histogram, last
 from tondo.features.definitions.library import Library, resolve
@@ -98,7 +98,7 @@ def test_the_key_is_erased_where_it_is_a_feature_value(
 
 def test_a_count_that_equals_the_key_is_not_the_key() -> None:
     """Only the keys of a histogram are compared, and no derived numbers."""
-    subject = Subject.of(SHOP, [7]).also_in({"each": False, "n": False, "who": True})
+    subject = Subject.of(SHOP, [7]).with_feature_columns({"each": False, "n": False, "who": True})
     each = pa.array([[("7", 1)], [("8", 7)], None], pa.map_(pa.string(), pa.int64()))
     rows = pa.table({"each": each, "n": [1, 7, 1], "who": [[1], None, [2, 7]]})
     assert subject.rows_of(rows).to_pylist() == [True, False, True]
@@ -149,7 +149,7 @@ def test_a_backup_that_an_earlier_release_recorded_by_a_relative_path_is_named(
     """The erasure is incomplete until the hint is followed."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "old").mkdir()
-    put_on_record(platform, PLATFORM, "backup", "back up", "old")
+    record_change(platform, PLATFORM, "backup", "back up", "old")
     ran = tondo(*erase())
     assert (ran.code, "tondo backup" in ran.data["backups"][0]["left"]) == (1, True)
     assert tondo("backup", tmp_path / "old").code == 0

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.support.app.erasure_teams import SCHEMA, resources, source, view
-from tondo.app.catalog.resources import Resource, Stored, make
+from tondo.app.catalog.resources import Resource, StoredResource, make
 from tondo.app.erasure.service.inventory import Inventory
 from tondo.app.erasure.service.lineage import Lineage
 from tondo.features import Entity, FeatureService, RequestView, ref
@@ -24,7 +24,9 @@ READER = FeatureService("reader", ["tapping:*"])
 
 def lineage_of(current: Sequence[Resource], former: Sequence[Resource] = ()) -> Lineage:
     """The lineage of ann's card, among more resources."""
-    stored = [Stored(r, 1, 1, 0, 0) for r in (*resources("ann", CARD, TAPS, TAPPING), *current)]
+    stored = [
+        StoredResource(r, 1, 1, 0, 0) for r in (*resources("ann", CARD, TAPS, TAPPING), *current)
+    ]
     return Lineage(Inventory(stored, former), CARD, {})
 
 
@@ -101,7 +103,7 @@ def test_a_composite_key_spares_the_tables_of_a_rival_of_its_part() -> None:
     """Pairs are made of cards, because both are looked up in one table."""
     current = ann(CARD, TAPS, TAPPING, PAIR, view("pairs", PAIR, TAPS), OTHER, RIVAL, BY_RIVAL)
     current += ann(source("third"), view("third", CARD, source("third")))
-    lineage = Lineage(Inventory([Stored(r, 1, 1, 0, 0) for r in current], []), PAIR, {})
+    lineage = Lineage(Inventory([StoredResource(r, 1, 1, 0, 0) for r in current], []), PAIR, {})
     verdicts = [lineage.table(f"lake.{name}") for name in ("taps", "third", "other")]
     assert [(len(v.erased), len(v.foreign)) for v in verdicts] == [(1, 0), (1, 0), (0, 1)]
 

@@ -26,7 +26,7 @@ from tests.support.app.erasure_teams import (
 )
 from tests.support.app.erasure_world import KEY, NOON, held
 from tondo.app.access.roles import Identity, Role
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.catalog.resources import make
 from tondo.app.erasure import routes as erasure_routes
 from tondo.app.erasure.routes import erasures
@@ -92,7 +92,7 @@ def test_another_entity_with_the_same_key_keeps_every_byte(
     (row,) = ran.data["backups"]
     assert (row["rows"] > 0, row["left"]) == (True, "")
     assert [is_bobs(name) for name in held(tmp_path / "backups", KEY)] == [True] * in_backup
-    assert AlertBook(platform.home.alerts).read(platform.clock.now())[0] == []
+    assert AlertStore(platform.home.alerts).read(platform.clock.now())[0] == []
 
 
 @pytest.fixture
@@ -131,7 +131,7 @@ def test_erasing_across_projects_is_an_explicit_choice(
     assert held(home, KEY) == []
     assert shared.lake().scan("lake.labels")["buyer"].to_pylist() == ["c1"]
     assert shared.lake().scan("lake.predictions_risk").num_rows == 1
-    alerts, _ = AlertBook(shared.home.alerts).read(shared.clock.now())
+    alerts, _ = AlertStore(shared.home.alerts).read(shared.clock.now())
     assert sorted(alert.resource for alert in alerts) == ["Project/ann", "Project/bob"]
     for project, listed in (("ann", [["ann"]]), ("bob", [["bob"]]), ("carl", [])):
         member = Identity("key:member", {project: Role.VIEWER})
@@ -157,7 +157,7 @@ def test_the_alerts_are_queued_for_the_receivers(
     monkeypatch.setenv("TONDO_ALERTS_RECEIVERS_FILE", str(tmp_path / "receivers.yaml"))
     monkeypatch.setattr("tondo.app.erasure.service.places.spool", fail)
     assert tondo(*ERASE, "--across-projects").code == 1
-    assert len(AlertBook(shared.home.alerts).due(shared.clock.now())) == 2
+    assert len(AlertStore(shared.home.alerts).due(shared.clock.now())) == 2
 
 
 def test_a_name_that_only_another_project_has_is_not_erased_by_accident(

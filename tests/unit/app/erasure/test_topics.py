@@ -17,7 +17,7 @@ from tondo.app.erasure.service.job import subject_of
 from tondo.app.erasure.service.raw_messages import in_stored_messages
 from tondo.app.installation.compose import platform_at
 from tondo.app.streams.service import feeds
-from tondo.app.streams.service.processors import processors_here
+from tondo.app.streams.service.processors import open_local_processors
 from tondo.features import Entity
 from tondo.features.definitions.subject import Subject
 from tondo.features.stream.topics.conversion import Message
@@ -66,7 +66,7 @@ def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place, 
     (source,) = platform.library().sources()
 
     def land():
-        for processor, end in processors_here(platform, source):
+        for processor, end in open_local_processors(platform, source):
             processor.catch_up(end, 0)
             processor.land()
 

@@ -15,7 +15,12 @@ from tests.support.training.learnable_flights import START, flights_frame, fligh
 from tests.support.training.made_packages import put
 from tests.unit.conftest import DEPLOYMENT, create_table, times
 from tondo.app.catalog.deployment_status import Candidate
-from tondo.app.catalog.experiment_status import RUNNING, STOPPED, course_in, status_of_course
+from tondo.app.catalog.experiment_status import (
+    RUNNING,
+    STOPPED,
+    current_experiment_state,
+    to_experiment_status,
+)
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.experiments.service.report import report
 from tondo.app.installation.compose import Platform
@@ -72,8 +77,10 @@ def begin(platform: Platform, **changes: Any) -> None:
         stored = catalog.get("Experiment", "deeper-trees")
         versions = (Candidate(1, "a"), Candidate(2, "b"))
         known = {"phase": RUNNING, "versions": versions, "began": START, **changes}
-        course = replace(course_in(stored), **known)
-        catalog.set_status("Experiment", "deeper-trees", status_of_course(course, stored.status, 0))
+        course = replace(current_experiment_state(stored), **known)
+        catalog.set_status(
+            "Experiment", "deeper-trees", to_experiment_status(course, stored.status, 0)
+        )
 
 
 def apply(tondo: Any, shop: Path, text: str = EXPERIMENT, more: str = "") -> None:

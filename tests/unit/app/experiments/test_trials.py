@@ -13,12 +13,12 @@ from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.training.learnable_flights import flights_library
 from tondo.app.automation.service.chores import Adaptations
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Verdict
+from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.catalog.resources import make
 from tondo.app.deployments.policy.checks import check_experiments
 from tondo.app.errors import Conflict, DefinitionError, Unavailable
-from tondo.app.experiments.policy.arms import free_place
-from tondo.app.times import written
+from tondo.app.experiments.policy.arms import find_free_offset
+from tondo.app.times import format_time
 from tondo.features.durations import HOUR, MINUTE
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.arms.split import Assignment
@@ -109,15 +109,15 @@ def test_experiments_of_one_layer_share_no_unit(bench: ControlBench) -> None:
 
 def test_room_in_a_layer_is_used_again() -> None:
     """The first gap that is large enough is taken."""
-    assert free_place(0.2, [(0.5, 0.7), (0.0, 0.3)]) == pytest.approx(0.3)
-    assert free_place(0.3, [(0.5, 0.7), (0.0, 0.3)]) == pytest.approx(0.7)
-    assert free_place(0.4, [(0.5, 0.7), (0.0, 0.3)]) is None
-    assert free_place(1.0, []) == 0
+    assert find_free_offset(0.2, [(0.5, 0.7), (0.0, 0.3)]) == pytest.approx(0.3)
+    assert find_free_offset(0.3, [(0.5, 0.7), (0.0, 0.3)]) == pytest.approx(0.7)
+    assert find_free_offset(0.4, [(0.5, 0.7), (0.0, 0.3)]) is None
+    assert find_free_offset(1.0, []) == 0
 
 
 def test_a_refused_version_is_never_served(bench: ControlBench) -> None:
     """Arms pass the same checks as every deployed version, once."""
-    bench.judge.refused[2] = Verdict("it predicts something else", "Train it again.")
+    bench.judge.refused[2] = ValidationVerdict("it predicts something else", "Train it again.")
     status = ask(bench, "e")
     assert status.phase == "Refused"
     assert message(status) == "version 2 of new was refused: it predicts something else"
@@ -127,7 +127,7 @@ def test_a_refused_version_is_never_served(bench: ControlBench) -> None:
     assert len(bench.judge.asked) == asked
     assert served(bench) == {"fraud": 1, "risk": 1}
 
-    bench.judge.refused[2] = Verdict("the store is down", again=True)
+    bench.judge.refused[2] = ValidationVerdict("the store is down", again=True)
     assert ask(bench, "e", layer="other").phase == "Waiting"
     bench.judge.refused.clear()
     assert step(bench, "e").phase == "Waiting"
@@ -138,7 +138,7 @@ def test_a_refused_version_is_never_served(bench: ControlBench) -> None:
 def test_an_experiment_begins_and_ends_in_time(bench: ControlBench) -> None:
     """Before and after its period, the current version answers everybody."""
     now = bench.clock.now()
-    start, stop = written(now + HOUR), written(now + 2 * HOUR)
+    start, stop = format_time(now + HOUR), format_time(now + 2 * HOUR)
     assert ask(bench, "e", start=start, stop=stop).phase == "Waiting"
     bench.clock.moment += HOUR
     assert step(bench, "e").phase == "Running"
@@ -191,7 +191,7 @@ def test_an_experiment_waits_for_a_version_on_its_way(bench: ControlBench) -> No
 
 def test_an_experiment_does_not_wait_for_a_refused_version(bench: ControlBench) -> None:
     """The version before it goes on answering, and is the control."""
-    bench.judge.refused[3] = Verdict("it predicts something else")
+    bench.judge.refused[3] = ValidationVerdict("it predicts something else")
     bench.gallery.move_alias(FAMILY, "champion", 3, 1)
     bench.plane.step()
     assert "control: version 1 for 0.25" in message(ask(bench, "e"))
@@ -203,7 +203,7 @@ def test_only_other_units_or_versions_begin_it_again(bench: ControlBench) -> Non
     bench.clock.moment += HOUR
     later = {"metrics": [{"name": "latency_ms"}], "alpha": 0.1}
     assert ask(bench, "e", **later).detail["began"] == began
-    status = ask(bench, "e", **later, stop=written(bench.clock.now()))
+    status = ask(bench, "e", **later, stop=format_time(bench.clock.now()))
     assert (status.phase, status.detail["began"]) == ("Stopped", began)
     assert [v["version"] for v in status.detail["versions"]] == [1, 2]
     assert ask(bench, "e").phase == "Stopped"

@@ -15,9 +15,9 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.jobs.outcomes import Outcome, outcome
 from tondo.app.installation.jobs.ray_jobs import (
+    delete_job,
     failure,
     follow,
-    forget,
     open_jobs,
     stop,
     stop_chores,
@@ -69,7 +69,7 @@ def answering_about_jobs(status: int) -> Iterator[Cluster]:
     [
         failure,
         outcome,
-        forget,
+        delete_job,
         stop,
         lambda cluster, job: follow(cluster, job, lambda: None),
         lambda cluster, job: submit(cluster, job, ["train", "m"], {}),
@@ -101,7 +101,7 @@ def test_a_job_that_ray_does_not_know_has_ended() -> None:
     """Ray forgets its jobs when the platform stops."""
     with answering_about_jobs(404) as cluster:
         stop(cluster, "train-m")
-        forget(cluster, "train-m")
+        delete_job(cluster, "train-m")
         assert failure(cluster, "train-m") == "the platform stopped before the job ended"
         assert outcome(cluster, "train-m").was_stopped
 

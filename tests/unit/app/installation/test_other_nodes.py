@@ -11,15 +11,15 @@ from tondo.app.errors import Conflict
 from tondo.app.installation import other_nodes
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import (
-    Follower,
-    Publisher,
-    beside,
-    bring_near,
-    claim,
-    disown,
+    HomeFollower,
+    HomePublisher,
+    announce_cluster,
     has_home,
-    kept_near,
-    without_home,
+    home_placement,
+    nodes_without_home,
+    pin_to_home,
+    sync_home,
+    withdraw_cluster,
 )
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
@@ -67,22 +67,22 @@ def homes(tmp_path: Path, ray: Ray) -> dict[str, Home]:
         file = getattr(made["head"], name)
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(content)
-    claim("c1")
+    announce_cluster("c1")
     return made
 
 
 def test_other_nodes_get_what_they_need(ray: Ray, homes: dict[str, Home]) -> None:
     """They follow changes; the machine with the home keeps its own files."""
-    tell = Publisher(homes["head"]).tell
+    tell = HomePublisher(homes["head"]).tell
     tell()
-    bring_near(homes["head"])
+    sync_home(homes["head"])
     assert not homes["head"].copied.exists()
     ray.here = OTHER
-    bring_near(homes["worker"])
+    sync_home(homes["worker"])
     assert homes["worker"].copied.exists()
     assert homes["worker"].keys.read_text() == "[1]"
     assert homes["worker"].keys.stat().st_mode & 0o777 == 0o600
-    follow = Follower(homes["worker"]).look
+    follow = HomeFollower(homes["worker"]).look
     homes["head"].keys.write_text("[1, 2]")
     follow()
     assert homes["worker"].keys.read_text() == "[1]"
@@ -93,14 +93,14 @@ def test_other_nodes_get_what_they_need(ray: Ray, homes: dict[str, Home]) -> Non
 
 def test_a_new_head_begins_with_copies(ray: Ray, homes: dict[str, Home]) -> None:
     """Until it has got the rest; from then on it no longer follows what others were told."""
-    Publisher(homes["head"]).tell()
-    bring_near(homes["later"])
+    HomePublisher(homes["head"]).tell()
+    sync_home(homes["later"])
     assert homes["later"].copied.exists()
     assert has_home(homes["later"])
     homes["later"].copied.unlink()
     homes["later"].keys.write_text("[3]")
-    Follower(homes["later"]).look()
-    bring_near(homes["later"])
+    HomeFollower(homes["later"]).look()
+    sync_home(homes["later"])
     assert homes["later"].keys.read_text() == "[3]"
     assert not homes["later"].copied.exists()
 
@@ -108,22 +108,22 @@ def test_a_new_head_begins_with_copies(ray: Ray, homes: dict[str, Home]) -> None
 def test_who_has_the_home(ray: Ray, homes: dict[str, Home], monkeypatch: Any) -> None:
     """The machine of Ray's head, unless all nodes share the disk or no platform is up."""
     home = homes["head"]
-    assert without_home(home) == {OTHER: f"id-{OTHER}"}
-    assert beside(home)["resources"].keys() == {"node:__internal_head__"}
+    assert nodes_without_home(home) == {OTHER: f"id-{OTHER}"}
+    assert home_placement(home)["resources"].keys() == {"node:__internal_head__"}
     assert has_home(home)
     ray.here = OTHER
     assert not has_home(home)
     with monkeypatch.context() as shared:
         shared.setattr(other_nodes, "is_shared", lambda path: True)
-        assert (without_home(home), beside(home), has_home(home)) == ({}, {}, True)
+        assert (nodes_without_home(home), home_placement(home), has_home(home)) == ({}, {}, True)
     ray.notes.clear()
-    assert (without_home(home), beside(home)) == ({}, {})
+    assert (nodes_without_home(home), home_placement(home)) == ({}, {})
 
 
 def test_a_task_with_files_stays_where_they_are(ray: Ray, homes: dict[str, Home]) -> None:
     """If that machine lacks what the task needs, it is refused instead of waiting for ever."""
     home = homes["head"]
-    assert kept_near(home, OPTIONS) == OPTIONS | beside(home)
+    assert pin_to_home(home, OPTIONS) == OPTIONS | home_placement(home)
     for needed, lacking in (
         ({"num_cpus": 5}, "CPU"),
         ({"num_gpus": 1}, "GPU"),
@@ -133,18 +133,18 @@ def test_a_task_with_files_stays_where_they_are(ray: Ray, homes: dict[str, Home]
         ({"label_selector": {"pool": "!in(gpu,head)"}}, r"pool=!in\(gpu,head\)"),
     ):
         with pytest.raises(Conflict, match=f"lacks {lacking}\n"):
-            kept_near(home, OPTIONS | needed)
+            pin_to_home(home, OPTIONS | needed)
     for selector in ({"pool": "head"}, {"pool": "!gpu"}, {"spot": "!true"}, FOR_SERVING):
-        assert kept_near(home, OPTIONS | {"label_selector": selector})
+        assert pin_to_home(home, OPTIONS | {"label_selector": selector})
     ray.notes.clear()
-    assert kept_near(home, {"num_gpus": 8}) == {"num_gpus": 8}
+    assert pin_to_home(home, {"num_gpus": 8}) == {"num_gpus": 8}
 
 
 def test_a_platform_that_is_down_tells_nothing(ray: Ray, homes: dict[str, Home]) -> None:
     """Neither to nodes nor about them."""
-    disown()
-    Publisher(homes["head"]).tell()
+    withdraw_cluster()
+    HomePublisher(homes["head"]).tell()
     assert ray.notes == {}
     ray.here = OTHER
-    bring_near(homes["worker"])
+    sync_home(homes["worker"])
     assert not homes["worker"].root.exists()

@@ -12,10 +12,10 @@ from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import (
     CONFIGS,
     Settings,
-    changed_settings,
-    lacking_for_nodes,
     load_settings,
     recorded_settings,
+    reload_settings,
+    single_node_settings,
     variables,
 )
 
@@ -35,7 +35,7 @@ def test_every_file_of_the_project_is_valid(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match=r"the placeholder <\w+> in "):
         load_settings(servers, {}, tmp_path)
     filled = re.sub("<([a-z]+)>", r"\1.example.com", servers.read_text())
-    assert lacking_for_nodes(load(tmp_path, filled)) == []
+    assert single_node_settings(load(tmp_path, filled)) == []
 
 
 def test_the_environment_wins_over_the_file_over_the_defaults(tmp_path: Path) -> None:
@@ -137,7 +137,9 @@ def test_a_switch_may_be_written_bare(tmp_path: Path, word: str) -> None:
         ("home: ~nobody.of.this.name/x", "home", "Use an absolute path"),
     ],
 )
-def test_what_cannot_be_is_refused_by_name(tmp_path: Path, text: str, said: str, hint: str) -> None:
+def test_invalid_setting_is_named_in_the_error(
+    tmp_path: Path, text: str, said: str, hint: str
+) -> None:
     """An unknown key, a wrong value or a contradiction: the error names it and says where to go."""
     with pytest.raises(SettingsError) as caught:
         load(tmp_path, text)
@@ -203,14 +205,12 @@ def test_a_restart_applies_what_it_can(tmp_path: Path) -> None:
     file.write_text(
         "http: {port: 8100, auth: on}\nserving: {replicas: 3}\nonline: {store: redis}\n"
     )
-    new, applied, waiting = changed_settings(
-        running, file, {"TONDO_ALERTS_WEBHOOK_URL": "http://a"}
-    )
+    new, applied, waiting = reload_settings(running, file, {"TONDO_ALERTS_WEBHOOK_URL": "http://a"})
     assert applied == ["serving.replicas", "alerts.webhook_url"]
     assert waiting == ["http.port", "online.store"]
     assert (new.serving.replicas, new.serving.log_rate) == (3, 0.5)
     assert (new.http.port, new.online.store) == (running.http.port, "embedded")
-    assert changed_settings(new, None, {}) == (new, [], [])
+    assert reload_settings(new, None, {}) == (new, [], [])
 
 
 @pytest.mark.parametrize(
@@ -229,4 +229,4 @@ def test_only_a_local_platform_starts_with_one_replica(
     """The fewest, the fewest for important models, and the most. A number means what it says."""
     settings = load_settings(None, variables)
     serving = settings.serving
-    assert (settings.fewest_replicas, serving.redundant_replicas, serving.most_replicas) == counts
+    assert (settings.min_replicas, serving.redundant_replicas, serving.replica_limit) == counts

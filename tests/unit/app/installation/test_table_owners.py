@@ -12,7 +12,7 @@ from tondo.app.catalog.resources import make
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.operations.declaring import here
+from tondo.app.operations.declaring import local_identity
 from tondo.app.projects import operations
 from tondo.features import Entity, FeatureService, FeatureView, count
 from tondo.features.offline.lake import TableSpec
@@ -29,7 +29,7 @@ DERIVED = [
 
 
 def _apply(project: str, *things: Any) -> None:
-    send(operations.apply, here(), make("Project", project, {}), *things, project=project)
+    send(operations.apply, local_identity(), make("Project", project, {}), *things, project=project)
 
 
 @pytest.mark.parametrize("table", DERIVED)

@@ -27,8 +27,8 @@ def test_a_key_is_known_by_its_text_alone(keys: KeyFile, tmp_path: Path) -> None
     """The file has the digest, never the text; only its owner can read it."""
     text = keys.create("bob")
     file = tmp_path / "keys" / "keys.json"
-    assert keys.knows(text)
-    assert not keys.knows("bob")
+    assert keys.is_unrestricted(text)
+    assert not keys.is_unrestricted("bob")
     assert text not in file.read_text()
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert stat.S_IMODE(file.parent.stat().st_mode) == 0o700
@@ -53,7 +53,7 @@ def test_a_name_is_taken_once(keys: KeyFile) -> None:
         keys.create("bob")
     keys.revoke("bob")
     assert keys.create("bob") != first
-    assert not keys.knows(first)
+    assert not keys.is_unrestricted(first)
 
 
 @pytest.mark.parametrize("name", ["", "Bob", "a b", "../x", "-x", "x" * 64, "é"])
@@ -75,7 +75,7 @@ def test_writers_at_once_lose_no_key(keys: KeyFile) -> None:
     """Keys made by several threads at once are all in force."""
     with ThreadPoolExecutor(8) as threads:
         texts = list(threads.map(lambda number: keys.create(f"k{number}"), range(8)))
-    assert all(keys.knows(text) for text in texts)
+    assert all(keys.is_unrestricted(text) for text in texts)
 
 
 @pytest.mark.parametrize("content", ["{", "[1]", '[{"name": "x"}]', "3", "{}x"])
@@ -97,8 +97,8 @@ def test_the_operator_has_one_key_that_is_mended(keys: KeyFile, tmp_path: Path) 
     first = path.read_text()
     path.write_text("foreign")
     assert ensure_operator_key(keys, path)
-    assert keys.knows(path.read_text())
-    assert not keys.knows(first)
+    assert keys.is_unrestricted(path.read_text())
+    assert not keys.is_unrestricted(first)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
@@ -124,7 +124,7 @@ def test_a_limited_key_is_no_operator(keys: KeyFile, tmp_path: Path) -> None:
     for limits in ({"only": ["models/x"]}, {"length": 1}):
         write_private(file, keys.create("bob", **limits))
         assert ensure_operator_key(keys, file)
-        assert keys.knows(file.read_text())
+        assert keys.is_unrestricted(file.read_text())
         keys.revoke("bob")
 
 
@@ -162,4 +162,4 @@ def test_an_expired_key_is_gone(keys: KeyFile, tmp_path: Path) -> None:
     keys.create("bob", length=1)
     later = KeyFile(tmp_path / "keys" / "keys.json", ManualClock(8))
     assert later.list() == ()
-    assert later.knows(later.create("bob"))
+    assert later.is_unrestricted(later.create("bob"))

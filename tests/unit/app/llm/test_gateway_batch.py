@@ -12,8 +12,8 @@ import pytest
 
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.llm.service import batch
-from tondo.app.llm.service.answers import AnswerLog, RowAnswer
-from tondo.app.llm.service.batch import RowRequest, answer_file
+from tondo.app.llm.service.answers import ResponseLog, RowResponse
+from tondo.app.llm.service.batch import RowRequest, run_llm_batch
 from tondo.genai_gateway.errors import GatewayError
 
 REQUEST = RowRequest(model="echo", column="text")
@@ -67,7 +67,7 @@ def asked(folder: Path, texts: list[str], request: RowRequest = REQUEST) -> tupl
     path, address = folder / "asked.parquet", ("http://here", "key")
     if not path.exists() or pq.read_table(path)["text"].to_pylist() != texts:
         pq.write_table(pa.table({"text": texts}), path)
-    return answer_file(path, folder / "out", request, address, 2, 4, here=True)
+    return run_llm_batch(path, folder / "out", request, address, 2, 4, here=True)
 
 
 def test_every_row_has_its_answer(tmp_path: Path) -> None:
@@ -114,9 +114,9 @@ def test_a_wrong_model_can_be_corrected(tmp_path: Path) -> None:
 
 def test_half_a_line_is_no_answer(tmp_path: Path) -> None:
     """As a machine leaves it that stops while it writes."""
-    log = AnswerLog(tmp_path)
-    log.add(0, RowAnswer(error="busy"))
-    log.add(0, RowAnswer("yes"))
+    log = ResponseLog(tmp_path)
+    log.add(0, RowResponse(error="busy"))
+    log.add(0, RowResponse("yes"))
     (tmp_path / "other.jsonl").write_bytes(b'[1,"no",""]\n[2,"ma')
     assert log.answers() == {0: ("yes", ""), 1: ("no", "")}
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tondo.app.cli import run
-from tondo.app.llm.service.assembly import not_started
+from tondo.app.llm.service.assembly import startup_error
 from tondo.genai_gateway.records.audit import AuditFile
 
 
@@ -140,5 +140,5 @@ def test_the_gateway_needs_a_cluster(command: str, capsys: pytest.CaptureFixture
 )
 def test_a_gateway_that_does_not_start_says_why(message: str, what: str, hint: str) -> None:
     """In one sentence, instead of Serve's traceback."""
-    error = not_started(message)
+    error = startup_error(message)
     assert (error.what, error.hint) == (what, hint)

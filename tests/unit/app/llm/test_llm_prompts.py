@@ -20,8 +20,8 @@ from tests.support.genai_gateway.served_gateway import served
 from tondo.app.cli import run
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.settings import load_settings
-from tondo.app.llm.service.answers import AnswerLog
-from tondo.app.llm.service.batch import BatchAnswers, RowRequest
+from tondo.app.llm.service.answers import ResponseLog
+from tondo.app.llm.service.batch import LlmBatchWorker, RowRequest
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.prompts.template import read_template
@@ -157,8 +157,8 @@ def test_bad_cases_are_named(tmp_path: Path, text: str, capsys: Any) -> None:
 def answered(table: pa.Table, request: RowRequest, address: tuple[str, str], log: Path) -> Any:
     """The answer to each row, and the error of those without one."""
     numbered = table.append_column("__row", pa.array(range(table.num_rows)))
-    BatchAnswers(request, address, log, 2)(numbered)
-    answers = AnswerLog(log).answers()
+    LlmBatchWorker(request, address, log, 2)(numbered)
+    answers = ResponseLog(log).answers()
     return [answers[row] for row in range(table.num_rows)]
 
 

@@ -18,15 +18,15 @@ from tests.support.training.made_packages import FAMILY
 from tests.unit.conftest import create_table, times
 from tondo.app.audit.service.log import changes
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import make, of_definition
-from tondo.app.cluster.service.replica import Loader
+from tondo.app.catalog.resources import make, resource_from_definition
+from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import batch_table
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.features import Source
-from tondo.serving.batch import ADDED
+from tondo.serving.batch import OUTPUT_COLUMNS
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.gallery import ModelVersion
@@ -52,13 +52,13 @@ def test_a_batch_gives_what_online_answers(
     done = predicted(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
     found = pq.read_table(tmp_path / "out.parquet")
     added = [name for name in found.column_names if name != PREDICTED_CLASS]
-    assert (done["rows"], added) == (5, [*spine().column_names, *ADDED])
+    assert (done["rows"], added) == (5, [*spine().column_names, *OUTPUT_COLUMNS])
     assert found.column("model_version").to_pylist() == [3] * 5
     assert set(found.column("model_digest").to_pylist()) == {version.digest}
 
     materialize(platform, flights_library().view("carrier_delay"), NOON + 1, lambda *_: None)
     reads = platform.online()
-    loader = Loader(reads, reads, platform.clock, cache_us=0, shared_us=0)
+    loader = ReplicaLoader(reads, reads, platform.clock, cache_us=0, shared_us=0)
     path = platform.artifacts().path(version.digest)
     online = loader.model(DesiredModel("late", 3, str(path), version.digest))
     scored = online.score(ROWS, Q)
@@ -114,7 +114,7 @@ def test_predictions_go_only_to_tables_of_their_project(
     resources = [make("Project", name, {}, project=name) for name in ("bob", "shop")]
     resources.append(make("ModelFamily", FAMILY, {"service": "late"}, project="shop"))
     for name, table in tables.items():
-        source = of_definition(Source(name, table=table, event_time="event_time"))
+        source = resource_from_definition(Source(name, table=table, event_time="event_time"))
         resources.append(replace(source, project="shop" if "shop" in name else "bob"))
     with platform.catalog_writer("a test") as catalog:
         catalog.write([Put(each, 0) for each in resources])
@@ -146,7 +146,7 @@ def test_a_source_gets_no_predictions_without_its_times(
     create_table(platform.lake(), "lake.asked", spine().append_column("gaps", gaps))
     for column, missing in {"absent": 5, "gaps": 1, "dest": 5}.items():
         about = {"event_time": "event_time", field: column}
-        source = of_definition(Source(column, table=f"lake.{column}", **about))
+        source = resource_from_definition(Source(column, table=f"lake.{column}", **about))
         with platform.catalog_writer("a test") as catalog:
             catalog.write([Put(source, 0)])
         with pytest.raises(BadInput, match=f"'{column}'; {missing} of 5 rows have none"):

@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.conftest import Tondo
 from tondo.app.catalog.differences import difference_lines, differences
-from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, last
 
 
@@ -36,7 +36,9 @@ def test_features_are_shown_as_formulas() -> None:
 
     def service(expression: Any, *more: str) -> tuple[Resource, Resource]:
         view = FeatureView("v", entity=card, source=paid, features={"x": expression}, ttl=5_000_000)
-        return of_definition(view), of_definition(FeatureService("s", [view, "w:a", *more]))
+        return resource_from_definition(view), resource_from_definition(
+            FeatureService("s", [view, "w:a", *more])
+        )
 
     view, reader = service(last(col("at")))
     other, wider = service(last(col("card")), "w:b")

@@ -16,8 +16,8 @@ import tondo as python_api
 from tests.conftest import Tondo
 from tests.support.training.learnable_flights import flights_frame, flights_plan
 from tests.support.training.made_packages import FAMILY, put
-from tondo.app.access.signing import Signature, own_key, sign
-from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
+from tondo.app.access.signing import Signature, installation_public_key, sign
+from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service import bundle
@@ -50,7 +50,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Platform:
         gallery.label(FAMILY, 2, {"team": "eta"})
     with platform.catalog_writer("a test") as catalog:
         status = run_status(SUCCEEDED, "", 0, {"held": "it is worse"})
-        record(catalog, "run-2", {"model": FAMILY}, status)
+        save_run(catalog, "run-2", {"model": FAMILY}, status)
     return platform
 
 
@@ -145,7 +145,7 @@ def test_an_altered_file_is_rejected_by_name(
     source: Platform, file: Path, change: Any, error: type[Exception], said: str
 ) -> None:
     """Nothing is registered or stored."""
-    here, key = open_platform(), own_key(source.home.signing_key)
+    here, key = open_platform(), installation_public_key(source.home.signing_key)
     with pytest.raises(error, match=f"late.tondo was rejected: .*{said}"):
         import_version(here, FAMILY, rewritten(file, change), [key, OTHER])
     assert [path for path in here.home.root.rglob("*") if path.is_file()] == []
@@ -189,7 +189,7 @@ def test_a_file_that_was_cut_off_is_damaged(
     assert (f"{name} was rejected: it is damaged" in ran.err) is is_known
 
 
-def test_a_file_that_is_not_there_is_told(tondo: Tondo, tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tondo: Tondo, tmp_path: Path) -> None:
     """Before anything else about it."""
     for name in ("late.tondo", "late.json"):
         ran = tondo("models", "import", FAMILY, tmp_path / name, "--trust", OTHER)
@@ -227,7 +227,7 @@ def test_a_file_that_is_too_large_is_rejected(
     monkeypatch.setattr(bundle, "MOST_BYTES", 1_000)
     here = open_platform()
     with pytest.raises(BadInput, match="it contains more than"):
-        import_version(here, FAMILY, file, [own_key(source.home.signing_key)])
+        import_version(here, FAMILY, file, [installation_public_key(source.home.signing_key)])
 
 
 def test_options_that_make_no_sense_are_refused(tondo: Tondo, file: Path, tmp_path: Path) -> None:
@@ -247,7 +247,7 @@ def test_trust_can_be_a_setting(
     source: Platform, file: Path, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Several keys, separated by commas; what is refused then is the wrong family."""
-    keys = f"ed25519:{'0' * 64}, {own_key(source.home.signing_key)}"
+    keys = f"ed25519:{'0' * 64}, {installation_public_key(source.home.signing_key)}"
     monkeypatch.setenv("TONDO_MODELS_TRUSTED_KEYS", keys)
     other = tondo("models", "import", "other.family", file)
     assert f"it is a version of {FAMILY}, not of other.family" in other.err

@@ -15,11 +15,11 @@ from tests.conftest import Tondo
 from tests.support.logged import bare, logged
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.run_status import RUNNING, record, run_status
+from tondo.app.catalog.run_status import RUNNING, run_status, save_run
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.pruning import plan_pruning, prune
-from tondo.app.runs.service.run_folder import at_work
+from tondo.app.runs.service.run_folder import hold_run_lock
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 from tondo.serving.models.model import Version
@@ -113,12 +113,12 @@ def test_a_pruned_version_is_told_apart(tondo: Tondo, platform: Platform) -> Non
 def test_nothing_goes_while_a_family_is_trained(platform: Platform) -> None:
     """A run may compare its model with any version, or start from it."""
     with platform.catalog_writer("a test") as catalog:
-        record(catalog, "r1", {"model": FAMILY}, run_status(RUNNING, "", LONG_AGO, {}))
+        save_run(catalog, "r1", {"model": FAMILY}, run_status(RUNNING, "", LONG_AGO, {}))
     folder = platform.home.training / "r1"
     folder.mkdir(parents=True)
-    with at_work(folder):
-        assert plan_pruning(platform, 3, DAY).going == []
-    assert len(plan_pruning(platform, 3, DAY).going) == 4
+    with hold_run_lock(folder):
+        assert plan_pruning(platform, 3, DAY).to_prune == []
+    assert len(plan_pruning(platform, 3, DAY).to_prune) == 4
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_a_kill_leaves_no_half_version(
     assert os.wait()[1] == signal.SIGKILL
     assert whole(platform) == [3, 5, 6, 7, 8, 10, 11, 12]
     again = plan_pruning(platform, 3, DAY)
-    assert again.going == []
+    assert again.to_prune == []
     assert prune(platform, again, "a test") == sum(again.sizes.values())
     files = [path for path in platform.home.artifacts.rglob("*") if path.is_file()]
     assert len(files) == 8

@@ -13,7 +13,7 @@ from tests.support.logged import logged
 from tests.support.training.learnable_flights import MINUTE, START
 from tests.unit.conftest import create_table, times
 from tondo.app.catalog.documents import status_data
-from tondo.app.catalog.resources import Status, Stored, make
+from tondo.app.catalog.resources import Status, StoredResource, make
 from tondo.app.catalog.specs import MonitorSpec, RuleSpec
 from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
@@ -26,25 +26,25 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service import served_rows
-from tondo.app.monitoring.service.acting import act, alert_of, record_failure, record_found
+from tondo.app.monitoring.service.acting import act, alert_of, record_drift_result, record_failure
 from tondo.app.monitoring.service.drift import (
     DriftResult,
     apply_rule,
-    because,
-    began,
     check_drift,
-    chosen_columns,
     compare_counts,
     compare_rows,
-    decide_by,
-    rules_on,
+    evaluate_rules,
+    rules_for_monitor,
+    run_reason,
+    run_start_times,
+    select_columns,
 )
 from tondo.app.monitoring.service.freshness import Freshness
-from tondo.app.monitoring.service.input_ledger import Seen
+from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import reference_rows
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.served_training import versions_that_read
+from tondo.app.runs.service.served_training import compatible_versions
 from tondo.app.runs.service.training import run_here
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import days, hours
@@ -54,11 +54,11 @@ from tondo.features.testing import ManualClock
 from tondo.serving import on_ray
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import Scored, Version
+from tondo.serving.models.model import ScoreResult, Version
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.serving.monitoring.input_counts import SCORE, watched_columns
 from tondo.serving.prediction_logs.buffer import table_name
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package import Package, load_package
 
 FAMILY = "flights.arrival_delay"
@@ -185,7 +185,7 @@ def test_a_storm_is_found_and_named(platform: Platform, stormy: DriftResult) -> 
     assert SCORE in stormy.evidence.drifted
     assert "leg__dest" in stormy.evidence.drifted
     assert "leg__distance" not in stormy.evidence.drifted
-    decision = decide_by(platform, stormy)["again"]
+    decision = evaluate_rules(platform, stormy)["again"]
     assert isinstance(decision, Retrain)
     assert "columns drifted" in decision.why
 
@@ -195,7 +195,7 @@ def test_quiet_days_do_not_drift(platform: Platform) -> None:
     found = check_drift(platform, "features_only", (minute(0), minute(1_200)), no_progress)
     assert found.evidence.compared == 5
     assert max(feature.psi for feature in found.report.features) == 0
-    decisions = decide_by(platform, found)
+    decisions = evaluate_rules(platform, found)
     assert list(decisions) == ["calm"]
     assert isinstance(decisions["calm"], Hold)
 
@@ -204,7 +204,7 @@ def test_a_window_with_too_few_rows_says_nothing(platform: Platform) -> None:
     """Columns with fewer rows than the monitor wants are skipped and hold a retraining back."""
     found = check_drift(platform, "watch", (minute(STORM), minute(STORM + 50)), no_progress)
     assert (found.evidence.compared, len(found.report.skipped)) == (0, 6)
-    assert "too few rows" in decide_by(platform, found)["again"].why
+    assert "too few rows" in evaluate_rules(platform, found)["again"].why
     found = check_drift(platform, "watch", (minute(ROWS + 1), minute(ROWS + 9)), no_progress)
     assert found.text.endswith("0 rows: the window has no data, so nothing was compared")
 
@@ -219,7 +219,7 @@ def test_a_monitor_acts_and_remembers(platform: Platform, stormy: DriftResult) -
     assert act(stormy, {"calm": Hold("-")}, asked.append) == ""
     with control(platform, "test") as commands:
         decisions = {"calm": Hold("-"), "again": Retrain("5")}
-        record_found(commands, stormy, run, NOW, decisions=decisions)
+        record_drift_result(commands, stormy, run, NOW, decisions=decisions)
     with platform.catalog() as catalog:
         status = catalog.get("Monitor", "watch").status
         said = [catalog.get("Rule", name).status.conditions[0] for name in decisions]
@@ -235,7 +235,7 @@ def test_a_monitor_acts_and_remembers(platform: Platform, stormy: DriftResult) -
     assert (status.phase, status.conditions[0].message) == ("Unknown", "its champion is gone")
     with control(platform, "test") as commands:
         late = replace(stormy, freshness=(Freshness("landings", None),))
-        record_found(commands, late, "", NOW + 2)
+        record_drift_result(commands, late, "", NOW + 2)
     with platform.catalog() as catalog:
         (stale,) = catalog.get("Monitor", "watch").status.conditions
     assert stale.message.startswith("no recent events from landings")
@@ -255,11 +255,11 @@ def test_the_report_is_plain_data(stormy: DriftResult) -> None:
 def test_a_rule_cools_down_after_its_own_run(platform: Platform, stormy: DriftResult) -> None:
     """A run that the rule asked for holds the next back; a run of somebody else does not."""
     _record(platform, f"{FAMILY}-by-hand", "because I like it")
-    assert isinstance(decide_by(platform, stormy)["again"], Retrain)
-    _record(platform, f"{FAMILY}-by-rule", because("again", Retrain("5 columns")))
-    assert "cooling down" in decide_by(platform, stormy)["again"].why
+    assert isinstance(evaluate_rules(platform, stormy)["again"], Retrain)
+    _record(platform, f"{FAMILY}-by-rule", run_reason("again", Retrain("5 columns")))
+    assert "cooling down" in evaluate_rules(platform, stormy)["again"].why
     later = replace(platform, clock=ManualClock(NOW + days(2)))
-    assert isinstance(decide_by(later, stormy)["again"], Retrain)
+    assert isinstance(evaluate_rules(later, stormy)["again"], Retrain)
 
 
 def _record(platform: Platform, name: str, why: str) -> None:
@@ -292,7 +292,7 @@ def test_sources_that_fall_silent_are_stale(platform: Platform) -> None:
     late = check_drift(platform, "by_carrier", (minute(STORM), minute(ROWS) + days(1)), no_progress)
     assert late.evidence.stale == ("landings",)
     assert late.data()["freshness"] == [{"source": "landings", "newest": None, "stale": True}]
-    decision = decide_by(platform, late)["by_carrier"]
+    decision = evaluate_rules(platform, late)["by_carrier"]
     assert isinstance(decision, Hold)
     assert "no fresh events from landings" in decision.why
 
@@ -301,7 +301,7 @@ def test_a_model_learns_from_what_another_was_served(platform: Platform) -> None
     """The log's values take the place of a join, if the version that read them meant the same."""
     lake, plan = platform.lake(), resolve(platform.library(), "late")
     with platform.gallery() as gallery:
-        assert versions_that_read(platform, gallery, plan) == {(FAMILY, 1)}
+        assert compatible_versions(platform, gallery, plan) == {(FAMILY, 1)}
     flights = lake.scan("lake.flights").slice(0, 2_000)
     answers = join_table(plan, lake, flights, time_column="departed_at")
     about = {"service": "late", "family": FAMILY, "version": 1, "arm": "champion", "row": 0}
@@ -331,13 +331,13 @@ def test_an_unknown_monitor_is_an_error(platform: Platform) -> None:
 )
 def test_patterns_choose_columns(patterns: list[str], chosen: list[str]) -> None:
     """Columns are named as features or columns, with wildcards, and keep their own order."""
-    assert chosen_columns(patterns, KNOWN) == chosen
+    assert select_columns(patterns, KNOWN) == chosen
 
 
 def test_a_pattern_that_names_nothing_is_refused() -> None:
     """A misspelt column is an error with the nearest, not a silent gap."""
     with pytest.raises(BadInput, match=r"leg__distanc'.*\n.*leg__distance"):
-        chosen_columns(["*", "leg:distanc"], KNOWN)
+        select_columns(["*", "leg:distanc"], KNOWN)
 
 
 def found_with(drifted: int, compared: int) -> DriftResult:
@@ -388,13 +388,13 @@ def test_a_promotion_names_who_asked_for_it(platform: Platform) -> None:
 def test_only_rules_on_the_monitor_count() -> None:
     """Rules on other monitors, and other kinds, have no say; runs are told apart by rule."""
     rules = {"mine": {"given": "watch"}, "yours": {"given": "other"}}
-    stored = [Stored(make("Rule", n, spec), 1, 1, 5, 5) for n, spec in rules.items()]
+    stored = [StoredResource(make("Rule", n, spec), 1, 1, 5, 5) for n, spec in rules.items()]
     runs = [
-        Stored(make("Run", f"r{i}", {"model": FAMILY, "why": why}), 1, 1, i, i)
-        for i, why in enumerate(["", because("mine", Hold("x")), because("yours", Hold("x"))])
+        StoredResource(make("Run", f"r{i}", {"model": FAMILY, "why": why}), 1, 1, i, i)
+        for i, why in enumerate(["", run_reason("mine", Hold("x")), run_reason("yours", Hold("x"))])
     ]
-    assert list(rules_on([*stored, *runs], "watch")) == ["mine"]
-    assert began([*stored, *runs], "mine") == [1]
+    assert list(rules_for_monitor([*stored, *runs], "watch")) == ["mine"]
+    assert run_start_times([*stored, *runs], "mine") == [1]
 
 
 def test_one_rule_covers_many_monitors() -> None:
@@ -413,7 +413,7 @@ def test_one_rule_covers_many_monitors() -> None:
     known += [make("Rule", f"of-{name}", {"given": "*"}, project=name) for name in ("ads", "eta")]
     known += [make("Rule", "by-name", {"given": "watch"}, project="ads")]
     known += [family, make("Monitor", "watch", {"family": FAMILY}, project="eta")]
-    found = rules_on([Stored(each, 1, 1, 5, 5) for each in known], "watch")
+    found = rules_for_monitor([StoredResource(each, 1, 1, 5, 5) for each in known], "watch")
     assert list(found) == ["all", "by-name", "eta", "of-eta"]
 
 
@@ -451,13 +451,13 @@ def test_what_replicas_count_tells_the_same_as_the_log(platform: Platform) -> No
     counts = watched.counts(matrix, package.open_runtime().predict(matrix))
     spec = MonitorSpec(family=FAMILY, rows="served")
     expected = compare_rows(package, stormy, spec)
-    seen = Seen(0, 1, dict(zip(watched.edges, counts, strict=True)))
+    seen = InputHistograms(0, 1, dict(zip(watched.edges, counts, strict=True)))
     assert seen.rows == stormy.num_rows
     # Replicas count all new categories together, so only the log has the most frequent one.
     counted = [replace(feature, commonest=None) for feature in expected.features]
     assert compare_counts(package, seen, spec) == replace(expected, features=tuple(counted))
     assert compare_counts(package, replace(seen, counts={SCORE: counts[-1]}), spec) is None
-    nothing = compare_counts(package, Seen(0, 1, {}), spec)
+    nothing = compare_counts(package, InputHistograms(0, 1, {}), spec)
     assert nothing is not None
     assert (nothing.features, len(nothing.skipped)) == ((), len(watched.edges))
 
@@ -473,7 +473,7 @@ def test_a_check_says_what_replicas_did_not_tell(
     monkeypatch.setattr(served_rows, "connect", lambda _: None)
     for silent, rows in ((1, 3), (0, 6)):
         monkeypatch.setattr(on_ray, "take_inputs", lambda _, silent=silent: ([counts], silent))
-        seen, missing = served_rows.inputs_seen(platform, digest, (NOW - hours(1), NOW + 1))
+        seen, missing = served_rows.input_histograms(platform, digest, (NOW - hours(1), NOW + 1))
         assert seen is not None
         assert (seen.rows, bool(missing)) == (rows, silent > 0)
     told = replace(found_with(1, 10), missing="a replica is silent").text
@@ -527,8 +527,10 @@ def served_log(
             values[names.index(KNOWN[0])] = None
         asked = {field.name: answer.get(field.name) for field in (*shape.keys, *shape.fields)}
         served = [Served(values, ["value"] * len(names), ["none"] * len(names), {}, at)]
-        scored = Scored([0.5], served, degradation_of(shape.outputs, served))
-        entries.append(Entry("r", Version(FAMILY, version), shape, [asked], at, scored, 1))
+        scored = ScoreResult([0.5], served, degradation_of(shape.outputs, served))
+        entries.append(
+            PredictionEntry("r", Version(FAMILY, version), shape, [asked], at, scored, 1)
+        )
     return logged(*entries)
 
 

@@ -22,14 +22,14 @@ from tondo.app.api.console.drift_table import drift_table
 from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.monitoring.commands import _cells
 from tondo.app.monitoring.service.drift import DriftResult, compare_counts, compare_rows
-from tondo.app.monitoring.service.input_ledger import Seen
+from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import segment_histograms
 from tondo.features import col
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
 from tondo.serving.monitoring.input_counts import (
-    _narrowed,
-    counted_histogram,
-    histogram_in,
+    _float32_edges,
+    histogram_from_counts,
+    reference_histogram,
     watched_columns,
 )
 from tondo.training.dataset import TrainingFrame
@@ -78,7 +78,7 @@ def compared(training: Any, window: Any, policy: DriftPolicy | None = None) -> F
         bins, window = text_bins(old, categories), text_codes(new, categories)
     else:
         bins = with_codes(bins_of(training), training)
-    reference = histogram_in(bins)
+    reference = reference_histogram(bins)
     return check({"x": reference}, {"x": reference.count(window)}, policy).features[0]
 
 
@@ -221,7 +221,9 @@ def test_replicas_count_the_same(package: Package) -> None:
     scores = runtime.predict(matrix)
     assert scores.tolist() == runtime.predict(package.prepare_table(rows)).tolist()
     watched = watched_columns(manifest.columns, package.baseline(), manifest.answer)
-    seen = Seen(0, 1, dict(zip(watched.edges, watched.counts(matrix, scores), strict=True)))
+    seen = InputHistograms(
+        0, 1, dict(zip(watched.edges, watched.counts(matrix, scores), strict=True))
+    )
     assert seen.rows == 1_000
     counted, read = compare_counts(package, seen, SPEC), compare_rows(package, rows, SPEC)
     assert counted is not None
@@ -231,7 +233,7 @@ def test_replicas_count_the_same(package: Package) -> None:
 @pytest.mark.parametrize(("value", "is_counted"), [(0.1, True), (5e6 + 2, True), (4e9, False)])
 def test_replicas_only_count_what_float32_can_show(value: float, is_counted: bool) -> None:
     """A monitor reads the other columns from the log, where they are exact."""
-    edges = _narrowed({"x": bins_of([value] * 50)})
+    edges = _float32_edges({"x": bins_of([value] * 50)})
     assert ("x" in edges) == is_counted
     assert all(low < np.float32(value) <= high for low, high in edges.values())
 
@@ -248,7 +250,7 @@ def test_baselines_with_and_without_limits_are_read() -> None:
     baseline = Baseline({"x": bins_of([-1e308, 1e308, np.inf])}, {"": bins_of([0.2, 0.4])})
     assert baseline_of(orjson.loads(orjson.dumps(baseline.data()))) == baseline
     stored = {"edges": [0.0], "counts": [500, 500], "missing": 0}
-    old = histogram_in(baseline_of({"features": {}, "score": stored}).scores[""])
+    old = reference_histogram(baseline_of({"features": {}, "score": stored}).scores[""])
     (column,) = check({"x": old}, {"x": old.count(np.array([-1e9, 1e9] * 100))}).features
     assert (column.outside, column.drifted) == (None, False)
     assert replace(column, psi=1.0).drifted
@@ -263,8 +265,8 @@ def test_replicas_count_new_codes() -> None:
     window = np.array([3, 17, 40, 18, 18, 17.5, -9, 99, np.nan])
     watched = watched_columns([MatrixColumn("store", col("store"))], baseline, PROBABILITY)
     counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))
-    reference = histogram_in(baseline.features["store"])
-    counted = counted_histogram(reference, counts[0].tolist())
+    reference = reference_histogram(baseline.features["store"])
+    counted = histogram_from_counts(reference, counts[0].tolist())
     assert (counted.outside, counted.missing) == (5, 1)
     assert counted == reference.count(window)
     assert counted.beyond == 2
@@ -273,7 +275,7 @@ def test_replicas_count_new_codes() -> None:
 def test_a_fraction_between_whole_floats_is_new():
     """Such as half a star, or a mean that fills the gaps."""
     stars = np.random.default_rng(0).integers(1, 6, 2_000).astype(float)
-    reference = histogram_in(with_codes(bins_of(stars), stars, is_float=True))
+    reference = reference_histogram(with_codes(bins_of(stars), stars, is_float=True))
     stars[::20] = 2.5
     (column,) = check({"x": reference}, {"x": reference.count(stars)}).features
     assert (column.outside, column.drifted) == (0.05, True)

@@ -27,5 +27,5 @@ def test_counts_that_arrive_in_the_next_span(tondo, monkeypatch, ended_ago, rows
 
     monkeypatch.setattr(served_rows, "keep_inputs", keep_inputs)
     end = clock.now() - ended_ago
-    seen, _ = served_rows.inputs_seen(platform, "digest", (end - 4 * HOUR, end))
+    seen, _ = served_rows.input_histograms(platform, "digest", (end - 4 * HOUR, end))
     assert seen.rows == rows

@@ -14,7 +14,7 @@ from tests.support.training.learnable_flights import START
 from tests.support.training.made_packages import store
 from tests.unit.conftest import create_table, times
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import CANARY, Candidate, Progress, status_of
+from tondo.app.catalog.deployment_status import CANARY, Candidate, RolloutProgress, status_of
 from tondo.app.catalog.resources import make
 from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.deployments.service.rollouts import check_outcomes
@@ -189,7 +189,7 @@ def begin(platform: Platform, served: int, new: int) -> None:
         stored = catalog.get("Deployment", "fraud")
         spec = {"family": FAMILY, "rollout": {}}
         catalog.write([Put(make("Deployment", "fraud", spec), stored.version)])
-        progress = Progress(phase=CANARY, began=START, **course)
+        progress = RolloutProgress(phase=CANARY, began=START, **course)
         catalog.set_status("Deployment", "fraud", status_of(progress, START, stored.status))
 
 

@@ -12,9 +12,14 @@ import pytest
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
+from tondo.app.monitoring.policy.model_health import (
+    DeploymentFacts,
+    examine,
+    examine_deployment,
+    score,
+)
 from tondo.app.monitoring.service.model_health import model_health
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY
 from tondo.training.gallery import Lineage, Metric, ModelVersion
 
@@ -28,7 +33,7 @@ GOOD = ModelVersion(
     lineage=Lineage(commit="1234567890abcdef", training_set="t"),
     version=1,
 )
-USED = Deployed(2, True, True, {"m": "Steady"}, (NOW - DAY, 0), 0.25)
+USED = DeploymentFacts(2, True, True, {"m": "Steady"}, (NOW - DAY, 0), 0.25)
 
 
 def lacks(**changes: Any) -> set[str]:
@@ -68,7 +73,7 @@ def test_each_finding_has_its_evidence() -> None:
 )
 def test_what_a_deployment_lacks(changes: dict[str, Any], lacking: set[str]) -> None:
     """Drift, wrong features, a spent budget, or no safeguard for an important model."""
-    found = examine_use(replace(USED, **changes), "f", "s", NOW)
+    found = examine_deployment(replace(USED, **changes), "f", "s", NOW)
     assert {each.about for each in found if not each.is_good} == lacking
 
 
@@ -93,7 +98,7 @@ def test_the_evidence_is_found(platform: Platform, tondo: Any) -> None:
     (platform.home.checks / "fraud.json").write_bytes(
         orjson.dumps({"at": now, "values": 10, "mismatches": 0})
     )
-    LevelLedger(platform.home.levels).add({"r": {"shop.fraud": (100_000, 50, 0)}}, now)
+    SloLedger(platform.home.levels).add({"r": {"shop.fraud": (100_000, 50, 0)}}, now)
     alone, fraud = model_health(platform)
     assert (alone["model"], fraud["model"]) == ("alone:1", "shop.fraud:1")
     told = {each["about"]: (each["good"], each["what"]) for each in fraud["findings"]}

@@ -109,7 +109,10 @@ def test_runs_are_found_by_name_and_phase(catalog: Catalog) -> None:
     for name, phase in (("a.b-1", "Running"), ("a.b-2", "Failed"), ("a.bc-1", "Running")):
         catalog.write([Put(make("Run", name, {"model": "a.b"}), 0)])
         catalog.set_status("Run", name, Status(1, phase))
-    assert [run.resource.name for run in catalog.starting("Run", "a.b-")] == ["a.b-1", "a.b-2"]
+    assert [run.resource.name for run in catalog.list_by_prefix("Run", "a.b-")] == [
+        "a.b-1",
+        "a.b-2",
+    ]
     found = catalog.in_phase("Run", "Running", "Pending")
     assert [run.resource.name for run in found] == ["a.b-1", "a.bc-1"]
 

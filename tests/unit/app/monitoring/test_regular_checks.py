@@ -8,8 +8,8 @@ from tests.conftest import Tondo
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.service.regular_checks import RegularChecks
-from tondo.app.monitoring.service.served_check import keep_check
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.monitoring.service.served_check import save_check
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 
@@ -52,10 +52,10 @@ def test_served_features_are_checked_every_day(applied: Path) -> None:
     clock.advance(2 * DAY)
     looked(platform, started)
     assert started == []
-    LevelLedger(platform.home.levels).add({"a": {"shop.fraud": (100, 0, 0)}}, clock.now())
+    SloLedger(platform.home.levels).add({"a": {"shop.fraud": (100, 0, 0)}}, clock.now())
     looked(platform, started)
     assert started == ["fraud"]
-    keep_check(platform.home, platform.clock, "fraud", 1_000, 3)
+    save_check(platform.home, platform.clock, "fraud", 1_000, 3)
     looked(platform, started)
     assert started == ["fraud"]
     (alert,) = skew_alerts(platform)
@@ -64,8 +64,8 @@ def test_served_features_are_checked_every_day(applied: Path) -> None:
         "3 of 1,000 served features were wrong",
     )
     clock.advance(DAY)
-    LevelLedger(platform.home.levels).add({"a": {"shop.fraud": (200, 0, 0)}}, clock.now())
+    SloLedger(platform.home.levels).add({"a": {"shop.fraud": (200, 0, 0)}}, clock.now())
     looked(platform, started)
     assert started == ["fraud"] * 2
-    keep_check(platform.home, platform.clock, "fraud", 1_000, 0)
+    save_check(platform.home, platform.clock, "fraud", 1_000, 0)
     assert list(skew_alerts(platform)) == []

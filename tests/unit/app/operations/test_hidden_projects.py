@@ -16,12 +16,12 @@ from tests.support.app.hidden_projects import call, send, source
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.names import with_own_names
 from tondo.app.catalog.resources import Resource, make
-from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
+from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
 from tondo.app.data.service.served_log import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.operations.declaring import Operation, here
-from tondo.app.operations.permissions import refuse_without, without_names
+from tondo.app.operations.declaring import Operation, local_identity
+from tondo.app.operations.permissions import require_role, strip_suggestions
 from tondo.app.projects import operations
 from tondo.app.resources import operations as resource_operations
 from tondo.app.runs.service.run_ids import allocate_run_id
@@ -131,13 +131,15 @@ def test_a_table_stream_layer_or_url_of_another_project_is_neither_shared_nor_bl
     assert spec_of(platform, "Deployment", "front")["model"] == "bob.shop"
     stored = spec_of(platform, "Experiment", "test")
     assert (stored["layer"], stored["metrics"][0]["table"]) == ("bob.checkout", "lake.bob.orders")
-    again = send(operations.plan, here(), *things, project="bob")
+    again = send(operations.plan, local_identity(), *things, project="bob")
     assert again["counts"]["unchanged"] == len(things)
 
 
 def test_an_operator_is_warned_before_two_projects_share_a_table(platform: Platform) -> None:
     """Each could then change the other's rows."""
-    plan = send(operations.plan, here(), source("purchases", "lake.orders"), project="bob")
+    plan = send(
+        operations.plan, local_identity(), source("purchases", "lake.orders"), project="bob"
+    )
     assert "shares the table lake.orders with project ann" in plan["warnings"][0]
 
 
@@ -209,7 +211,7 @@ def test_plans_and_conflicts_do_not_name_who_uses_a_shared_view(platform: Platfo
         make("Deployment", "secret_deployment", {"family": "secret_model"}),
     )
     quota = make("Quota", "small", {"given": "bob", "deployments": 0})
-    send(operations.apply, here(), quota, project="bob")
+    send(operations.apply, local_identity(), quota, project="bob")
     wider = replace(view, features={"n": count(), "m": count()}, deprecated="old")
     answers = [
         error_of(operations.apply, ANN, replace(view, features={"m": count()})),
@@ -223,7 +225,7 @@ def test_plans_and_conflicts_do_not_name_who_uses_a_shared_view(platform: Platfo
     assert "would break a resource in another project" in answers[0]
     assert "needed by a resource in another project" in answers[1]
     assert all("affects 3 resources in other projects" in each for each in answers[3:])
-    assert "secret_service" in str(send(operations.plan, here(), wider, project="ann"))
+    assert "secret_service" in str(send(operations.plan, local_identity(), wider, project="ann"))
 
 
 def test_a_mistake_in_a_teams_own_resource_is_still_explained(platform: Platform) -> None:
@@ -275,7 +277,7 @@ def test_a_run_id_cannot_replace_or_imitate_a_run_of_another_project(platform: P
     """Free ids stay as they are."""
     send(operations.apply, BOB, *starter("bob"))
     with platform.catalog_writer("a test") as catalog:
-        record(catalog, "nightly", {"model": "returns"}, run_status(SUCCEEDED, "done", 1, {}))
+        save_run(catalog, "nightly", {"model": "returns"}, run_status(SUCCEEDED, "done", 1, {}))
     ids = [
         allocate_run_id(platform, BOB, "bob.returns", n) for n in ("free", "nightly", "returns-1")
     ]
@@ -297,7 +299,7 @@ def test_a_request_id_of_a_hidden_model_is_not_found() -> None:
 def test_every_form_of_suggestion_is_removed(kind: str) -> None:
     """They list the names of all projects."""
     for typed in ("secrt", "zzzzzz"):
-        assert without_names(did_you_mean(typed, ["secret", "ann.x"], kind)) == ""
+        assert strip_suggestions(did_you_mean(typed, ["secret", "ann.x"], kind)) == ""
 
 
 def test_a_refusal_names_the_missing_role_and_who_can_grant_it() -> None:
@@ -309,7 +311,7 @@ def test_a_refusal_names_the_missing_role_and_who_can_grant_it() -> None:
         if held is Role.OPERATOR or who.may(needed, project):
             continue
         with pytest.raises(Forbidden) as raised:
-            refuse_without(who, needed, project)
+            require_role(who, needed, project)
         text = str(raised.value)
         assert needed.word in text
         assert "hidden" not in text

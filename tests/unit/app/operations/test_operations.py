@@ -121,11 +121,13 @@ class Recorder(Installation):
     def _work(
         self, operation: Operation, title: str, *, files: Any = None, out: Any = "", **rest: Any
     ) -> Any:
-        assert operation.takes_long
-        assert operation.makes_file or not out
+        assert operation.is_long_running
+        assert operation.writes_file or not out
         given = {n: str(file) for n, file in (files or {}).items() if file is not None}
         if given:
-            many = {n: [file] if operation.reads_many(n) else file for n, file in given.items()}
+            many = {
+                n: [file] if operation.accepts_many_files(n) else file for n, file in given.items()
+            }
             rest["request"] = {**rest["request"], **many}
         return self._do(operation, **rest)
 

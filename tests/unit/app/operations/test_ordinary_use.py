@@ -25,7 +25,7 @@ from tondo.app.catalog.resources import make
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.installation.jobs.submitters import Submitter, variables_for
-from tondo.app.runs.service.request import RunRequest, keep_request
+from tondo.app.runs.service.request import RunRequest, save_run_request
 from tondo.features import BadInput, NotFound
 
 
@@ -66,7 +66,7 @@ def api(shop: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Api]:
     monkeypatch.setattr(jobs, "ask", dashboard)
     python_api.open().apply(shop)
     platform = open_platform()
-    keep_request(platform.home.training / "starting", RunRequest("shop.fraud", {}))
+    save_run_request(platform.home.training / "starting", RunRequest("shop.fraud", {}))
     app = build_app(platform)
     with on_port(app) as port:
         yield Api(platform, f"http://127.0.0.1:{port}", app)

@@ -28,8 +28,8 @@ from tondo.app.data.operations import joins as join_operations
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.diagnostics.service import logs
 from tondo.app.diagnostics.service.project_status import findings, visible_rows
-from tondo.app.diagnostics.service.status import Row
-from tondo.app.installation.audit_log.record import put_on_record
+from tondo.app.diagnostics.service.status import StatusRow
+from tondo.app.installation.audit_log.record import record_change
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.table_owners import TABLE_PROJECT
@@ -137,7 +137,7 @@ def test_owners_see_the_refused_requests_of_their_own_keys(teams: TwoProjects) -
     own, foreign = "/v1/sources/payments/events", "/v1/sources/garden.payments/events"
     for actor in ("key:shop/app", "key:garden/app"):
         for path in (own, foreign):
-            put_on_record(teams.platform, "Access", path, "refuse", actor=actor)
+            record_change(teams.platform, "Access", path, "refuse", actor=actor)
 
     def refusals(who: str) -> list[tuple[str, str]]:
         rows = teams.get(who, "/audit")
@@ -156,11 +156,11 @@ def test_status_and_doctor_show_the_own_project(teams: TwoProjects) -> None:
     assert "Deployment/fraud" in [row["process"] for row in teams.get(SHOP, "/status")]
     assert teams.get("operator", "/next") == {"command": "tondo up"}
     rows = [
-        Row("tondo:control", "up", "up", "9 steps, 1 failed; last: garden.fraud is broken"),
-        Row("control API", "up", "down", "deploying"),
-        Row("tondo:stream:pay:0", "up", "up", "failing for 9 s: why", "streams/pay"),
-        Row("tondo:stream:garden.pay:0", "up", "up", "", "streams/garden.pay"),
-        Row("some-job", "running", "running", subject="jobs/some-job"),
+        StatusRow("tondo:control", "up", "up", "9 steps, 1 failed; last: garden.fraud is broken"),
+        StatusRow("control API", "up", "down", "deploying"),
+        StatusRow("tondo:stream:pay:0", "up", "up", "failing for 9 s: why", "streams/pay"),
+        StatusRow("tondo:stream:garden.pay:0", "up", "up", "", "streams/garden.pay"),
+        StatusRow("some-job", "running", "running", subject="jobs/some-job"),
     ]
     own = visible_rows(teams.platform, Identity("ann", {"shop": Role.OWNER}), rows)
     assert [row.why for row in own] == ["", ASK_OPERATOR, "failing for 9 s: why"]

@@ -42,17 +42,17 @@ from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import GROUPS, build_app
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
-from tondo.app.api.console.rendering import HOME
+from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
-from tondo.app.api.tracking.recording import record_ended
+from tondo.app.api.tracking.recording import record_finished_run
 from tondo.app.audit.service.log import changes as audit_log
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.operations.declaring import is_body
 from tondo.app.runs.service import training
-from tondo.app.times import written
+from tondo.app.times import format_time
 
 OWN = Target(TEAM)
 AIMS = {
@@ -96,7 +96,7 @@ class Team:
     _numbers: Iterator[int] = field(default_factory=count)
 
     def __post_init__(self) -> None:
-        self._now = written(self.platform.clock.now())
+        self._now = format_time(self.platform.clock.now())
         self._others = self._digests()
 
     def _digests(self) -> dict[str, Any]:
@@ -209,7 +209,7 @@ def by_api(team: Team, change: Change, key: str) -> Answer:
     with http(team, key) as client:
         method, path, body, query = change.operation.request(**uploaded(client, change.arguments))
         answer = client.request(method, f"/api/v1{path}", json=body, params=query)
-        if answer.is_success and change.operation.takes_long:
+        if answer.is_success and change.operation.is_long_running:
             return finished(client, answer.json()["work"])
     return Answer(answer.is_success, answer.text)
 
@@ -285,7 +285,7 @@ def test_console_forms(team: Team, aim: str) -> None:
     deployment = target.name("returns").replace("/", "%252F")
 
     def submit(path: str, form: dict[str, str], key: str) -> Answer:
-        with httpx.Client(base_url=f"{team.url}{HOME}") as browser:
+        with httpx.Client(base_url=f"{team.url}{CONSOLE_PATH}") as browser:
             browser.post("/sign-in", data={"key": key})
             answer = browser.post(path, data=form, follow_redirects=True)
         return Answer(answer.is_success, answer.text)
@@ -306,7 +306,7 @@ def test_mlflow(team: Team, aim: str) -> None:
     (role, target), server, platform = AIMS[aim], Server(), team.platform
     refusals = Refusals(platform)
     team.flush_audit.append(refusals.write)
-    ended = partial(record_ended, platform)
+    ended = partial(record_finished_run, platform)
     entrance = Tracking(server.app, platform, Callers(platform), refusals, ended)
 
     def post(path: str, key: str) -> Answer:
@@ -380,7 +380,7 @@ def test_no_listing_or_page_names_another_team(team: Team) -> None:
     kinds = ("Deployment", "FeatureView", "Project", "Quota", "Run", "Source")
     paths = [f"/api/v1/resources/{kind}" for kind in kinds]
     routes = [("/api/v1", group) for group in GROUPS]
-    routes += [(HOME, part.routes) for part in (pages, observation_pages)]
+    routes += [(CONSOLE_PATH, part.routes) for part in (pages, observation_pages)]
     for prefix, group in routes:
         paths += [prefix + p for method, p in group.needs if method == "GET" and "{" not in p]
     with http(team, team.new_key("owner")[1]) as client:

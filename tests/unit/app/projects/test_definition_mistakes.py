@@ -13,8 +13,8 @@ import pytest
 
 import tondo.features as f
 from tests.support.features.durations import SCHEMA, SOURCE, view
-from tondo.app.catalog.resources import of_definition
-from tondo.app.control.warnings.dead_conditions import can_hold
+from tondo.app.catalog.resources import resource_from_definition
+from tondo.app.control.warnings.dead_conditions import is_satisfiable
 from tondo.app.control.warnings.features import feature_warnings
 from tondo.features.errors import DefinitionError
 
@@ -40,7 +40,7 @@ N, K, HOUR = f.col("n"), f.col("k"), f.col("at").hour()
 )
 def test_a_plan_warns(definition: Any, words: str) -> None:
     """Once for each mistake."""
-    (warning,) = feature_warnings([of_definition(definition)])
+    (warning,) = feature_warnings([resource_from_definition(definition)])
     assert words in warning
 
 
@@ -51,7 +51,7 @@ def test_comparisons_can_hold_exactly_if_some_value_satisfies_them() -> None:
     for _ in range(1_000):
         tests = [(pick.choice(ops), pick.randrange(4), pick.random() < 0.5) for _ in range(3)]
         expected = any(all(op(n / 2, c) == r for op, c, r in tests) for n in range(-1, 8))
-        assert can_hold((op(N, c), r) for op, c, r in tests) == expected
+        assert is_satisfiable((op(N, c), r) for op, c, r in tests) == expected
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import tondo
 from tondo.app.installation.compose import open_platform
-from tondo.app.operations.declaring import here
+from tondo.app.operations.declaring import local_identity
 from tondo.app.projects import operations
 
 
@@ -17,5 +17,5 @@ def test_a_local_file_is_stored_as_it_was_loaded(tmp_path):
 def test_a_document_cannot_name_a_file(tmp_path):
     metadata = {"name": "shop", "origin": str(tmp_path)}
     document = {"apiVersion": "tondo/v1", "kind": "Project", "metadata": metadata, "spec": {}}
-    operations.apply.call(open_platform(), here(), wanted={"resources": [document]})
+    operations.apply.call(open_platform(), local_identity(), wanted={"resources": [document]})
     assert tondo.open().resource("Project", "shop")["metadata"]["origin"] == ""

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.conftest import Tondo
-from tondo.app.catalog.resources import Stored, of_definition
+from tondo.app.catalog.resources import StoredResource, resource_from_definition
 from tondo.app.control.plan import plan
 from tondo.app.installation.table_size import TableSize
 from tondo.features import Source, days
@@ -52,9 +52,11 @@ def notes(old: dict[str, Any], new: dict[str, Any], rows: int = 5) -> str:
     """The consequences of changing the options of a source with so many rows."""
     schema = {"id": str, "at": datetime, "seen": datetime, "gone": bool}
     common = {"table": "lake.s", "event_time": "at", "schema": schema}
-    before, after = (of_definition(Source("s", **common | options)) for options in (old, new))
+    before, after = (
+        resource_from_definition(Source("s", **common | options)) for options in (old, new)
+    )
     sizes = dict.fromkeys(("lake.s", "lake.t"), TableSize(rows))
-    (change,) = plan([Stored(before, 1, 1, 0, 0)], [after], sizes=sizes).changes
+    (change,) = plan([StoredResource(before, 1, 1, 0, 0)], [after], sizes=sizes).changes
     return "; ".join(change.consequences)
 
 

@@ -12,7 +12,7 @@ import pytest
 from tondo.app.errors import BadInput
 from tondo.app.installation.current_project import project_here
 from tondo.app.projects.service import sending
-from tondo.app.projects.service.sending import packed, unpack
+from tondo.app.projects.service.sending import pack_project, unpack
 
 FILES = ("definitions.py", "models/a b/modèle.txt", ".env", ".git2/x", "a/__pycache__/b.pyc", "big")
 
@@ -29,7 +29,7 @@ def project(tmp_path: Path) -> Path:
 
 def sent(project: Path, to: Path) -> list[str]:
     """The files that arrive."""
-    with packed(project) as file:
+    with pack_project(project) as file:
         unpack(file, to, "weeds")
     return sorted(str(path.relative_to(to)) for path in to.rglob("*") if path.is_file())
 
@@ -52,7 +52,7 @@ def test_a_large_project_is_not_sent(project: Path, monkeypatch: pytest.MonkeyPa
     """The largest file is named, as it is probably data."""
     monkeypatch.setattr(sending, "_MAX_BYTES", 30)
     (project / "big").write_bytes(bytes(31))
-    with pytest.raises(BadInput, match="the limit is") as refused, packed(project):
+    with pytest.raises(BadInput, match="the limit is") as refused, pack_project(project):
         pass
     assert "such as big" in refused.value.hint
 

@@ -17,20 +17,20 @@ import pyarrow as pa
 import pytest
 
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.resources import make, of_definition
-from tondo.app.data.service.ingest import put_in
+from tondo.app.catalog.resources import make, resource_from_definition
+from tondo.app.data.service.ingest import ingest_source
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.quotas.service.data_usage import UsageMeter, counted_snapshots, usage_under
+from tondo.app.quotas.service.data_usage import UsageMeter, counted_snapshots, data_usage_by_project
 from tondo.app.streams.service.event_intake import EventIntake
-from tondo.app.streams.service.processors import processors_here
+from tondo.app.streams.service.processors import open_local_processors
 from tondo.features import Expect, Source, col
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.upkeep import Retention, judge
+from tondo.features.offline.upkeep import Retention, plan_retention
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import OverQuota
 from tondo.serving.web.problem import headers_of, status_of
@@ -63,7 +63,9 @@ class Shop:
 
     def apply(self, *definitions: Any, project: str = "shop") -> None:
         """Adds definitions to a project."""
-        self.write(*(Put(replace(of_definition(d), project=project), 0) for d in definitions))
+        self.write(
+            *(Put(replace(resource_from_definition(d), project=project), 0) for d in definitions)
+        )
 
     def write(self, *changes: Put | Delete) -> None:
         """Changes the catalog."""
@@ -92,11 +94,13 @@ class Shop:
         """Loads a file."""
         self.release_logs()
         library = self.platform.library()
-        return put_in(self.platform, library, source, [file], advance=lambda *_: None, **options)
+        return ingest_source(
+            self.platform, library, source, [file], advance=lambda *_: None, **options
+        )
 
     def land(self) -> None:
         """Does what the stream's workers do."""
-        for processor, end in processors_here(self.platform, TAPS):
+        for processor, end in open_local_processors(self.platform, TAPS):
             processor.catch_up(end, 0)
             processor.land()
 
@@ -321,8 +325,10 @@ def test_the_usage_is_shown_for_quotas_that_limit_it(shop: Shop) -> None:
     """And only for their projects."""
     shop.push(3)
     rows, other = (make("Quota", "q", {"given": "shop", n: 9}) for n in ("rows_per_day", "views"))
-    assert {p: u["rowsPerDay"] for p, u in usage_under(shop.platform, rows).items()} == {"shop": 3}
-    assert usage_under(shop.platform, other) == {}
+    assert {p: u["rowsPerDay"] for p, u in data_usage_by_project(shop.platform, rows).items()} == {
+        "shop": 3
+    }
+    assert data_usage_by_project(shop.platform, other) == {}
 
 
 def test_a_kept_row_that_fails_an_expectation_counts_once(shop: Shop) -> None:
@@ -360,7 +366,7 @@ def test_loads_count_for_a_day_even_if_snapshots_expire_sooner(shop: Shop) -> No
     for wait, rows, kept in ((HOUR, 9, 3), (DAY, 0, 0)):
         shop.clock.advance(wait)
         assert len(counted_snapshots(platform)) == kept
-        verdict = judge(
+        verdict = plan_retention(
             platform.lake().history("lake.orders"),
             Retention(HOUR, 0),
             counted_snapshots(platform),

@@ -13,15 +13,15 @@ from tests.support.app.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import document_of
-from tondo.app.catalog.resources import Resource, Stored, make, of_definition
+from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
-from tondo.app.operations.reach import Reach, role_for
-from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota, with_usage
+from tondo.app.operations.reach import ChangePermissions, role_for
+from tondo.app.runs.service.training_quota import TrainingQuotas, check_training_quota, with_usage
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
@@ -40,8 +40,8 @@ def _deployments(count: int, project: str = "shop") -> list[Resource]:
     ]
 
 
-def _stored(*resources: Resource) -> list[Stored]:
-    return [Stored(each, 1, 1, 0, 0) for each in resources]
+def _stored(*resources: Resource) -> list[StoredResource]:
+    return [StoredResource(each, 1, 1, 0, 0) for each in resources]
 
 
 def test_a_project_gets_no_more_deployments_than_it_may_have() -> None:
@@ -57,17 +57,19 @@ def test_a_project_gets_no_more_deployments_than_it_may_have() -> None:
     assert not plan(_stored(quota, *three), [changed]).empty
 
 
-def test_no_project_takes_everything() -> None:
+def test_resource_limits_apply_with_and_without_a_quota() -> None:
     """Each partition is an actor, so that even without a quota there is a limit."""
     schema = {"id": str, "at": "time"}
     about = {"event_time": "at", "event_id": "id", "schema": schema}
     clicks = Source("clicks", table="lake.clicks", stream="clicks", partitions=300, **about)
-    made = replace(of_definition(clicks), project="shop")
+    made = replace(resource_from_definition(clicks), project="shop")
     with pytest.raises(DefinitionError, match="limited to 256 partitions"):
         plan([], [made])
     quota = _quota(partitions=400, sources=1)
     assert not plan(_stored(quota), [made]).empty
-    more = replace(of_definition(replace(clicks, name="views", partitions=1)), project="shop")
+    more = replace(
+        resource_from_definition(replace(clicks, name="views", partitions=1)), project="shop"
+    )
     with pytest.raises(DefinitionError, match=r"limited to 1 sources \(Quota/teams\)"):
         plan(_stored(quota, made), [more])
 
@@ -101,7 +103,7 @@ def test_a_full_project_gets_no_more_rows(tondo: Tondo, applied: Path) -> None:
 
 
 @pytest.mark.parametrize("spec", [{}, {"deployments": -1}, {"cpu_hour": 3}])
-def test_a_quota_that_means_nothing_is_refused(spec: dict[str, Any]) -> None:
+def test_an_invalid_quota_is_rejected(spec: dict[str, Any]) -> None:
     """A misspelt limit would be none."""
     with pytest.raises(BadInput):
         _quota(**spec)
@@ -111,7 +113,9 @@ def test_only_operators_change_quotas() -> None:
     """The owner of a project could otherwise raise its own."""
     assert (role_for("Quota"), role_for("Project")) == (Role.OPERATOR, Role.OWNER)
     own = replace(_quota(deployments=9), project="shop")
-    assert next(Reach([own]).needs(own)) == (Role.OPERATOR, EVERYWHERE), "they hold for all"
+    assert next(ChangePermissions([own]).needs(own)) == (Role.OPERATOR, EVERYWHERE), (
+        "they hold for all"
+    )
     assert role_for("Run") is Role.OPERATOR, "their hours count"
 
 
@@ -154,7 +158,7 @@ def test_a_training_beyond_the_quota_does_not_start(platform: Platform) -> None:
     """Whoever asks is told by which quota, and what to do."""
     _trained(platform, 1, "Succeeded", 1, _quota(trainings=0))
     with pytest.raises(Conflict, match="0 of 0 training runs") as refused:
-        refuse_over_quota(platform, FAMILY, "new")
+        check_training_quota(platform, FAMILY, "new")
     assert "operator" in refused.value.hint
 
 
@@ -165,9 +169,9 @@ def test_a_run_on_record_takes_no_quota_from_itself(platform: Platform, others: 
         _trained(platform, ago, "Pending", 0)
     with Catalog(platform.home.catalog, ManualClock(NOW)) as catalog:
         catalog.write([Put(_quota(trainings=others + 1), 0)])
-    refuse_over_quota(platform, FAMILY, f"{FAMILY}-20270115-080000-{1:08x}")
+    check_training_quota(platform, FAMILY, f"{FAMILY}-20270115-080000-{1:08x}")
     with pytest.raises(Conflict, match="training runs are active"):
-        refuse_over_quota(platform, FAMILY, "another")
+        check_training_quota(platform, FAMILY, "another")
 
 
 def test_a_quota_shows_what_is_used(platform: Platform) -> None:

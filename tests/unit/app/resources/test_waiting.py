@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tondo.app.diagnostics.service.status import _leaving
+from tondo.app.diagnostics.service.status import _draining_rows
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import open_platform
 from tondo.app.resources.service.waiting import wait_until_deleted
@@ -69,7 +69,7 @@ def test_a_deleted_model_that_answers_is_in_the_status(tondo: Any, applied: Path
 
     def gone() -> list[str]:
         with platform.catalog() as catalog:
-            return [row.process for row in _leaving(platform.home, catalog.list())]
+            return [row.process for row in _draining_rows(platform.home, catalog.list())]
 
     assert gone() == ["model old"]
     assert tondo("wait", "Deployment/fraud", "--for", "Deleted", "--timeout", "0").code == 1

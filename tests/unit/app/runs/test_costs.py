@@ -12,7 +12,7 @@ from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
 from tondo.app.installation.settings import TrainingSettings
 from tondo.app.runs.service.costs import cost_of
-from tondo.features.system.compute_time import ComputeTime, Meter, count, measured
+from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count, with_compute_time
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -42,13 +42,15 @@ def test_children_and_workers_count() -> None:
 
     The differences of sums are off by a rounding error.
     """
-    meter = Meter()
+    meter = ComputeMeter()
     subprocess.run([sys.executable, "-c", "sum(range(3_000_000))"], check=True)
-    child = meter.taken()
+    child = meter.elapsed()
     assert (child.cpu > 0.01, child.gpu) == (True, 0)
-    answer, taken = measured(lambda: count(ComputeTime(cpu=50, gpu=3)) or "done", gpus=0.5)()
+    answer, taken = with_compute_time(
+        lambda: count(ComputeTime(cpu=50, gpu=3)) or "done", gpus=0.5
+    )()
     assert (answer, taken.cpu > 49.99, 3 < taken.gpu < 4) == ("done", True, True)
-    assert meter.taken().cpu > 49.99 + child.cpu
+    assert meter.elapsed().cpu > 49.99 + child.cpu
 
 
 def test_runs_and_versions_have_costs(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.catalog.feature_text import duration, written
+from tondo.app.catalog.feature_text import duration, format_feature
 from tondo.features import col, count, hours, last, mean, query_time, ref
 from tondo.features.durations import days, milliseconds, minutes
 
@@ -21,7 +21,7 @@ from tondo.features.durations import days, milliseconds, minutes
 )
 def test_features_are_written_as_people_define_them(feature: object, text: str) -> None:
     """One line, close to the code that made it."""
-    assert written(feature).replace("@", "") == text.replace("@", "")  # type: ignore[arg-type]
+    assert format_feature(feature).replace("@", "") == text.replace("@", "")  # type: ignore[arg-type]
 
 
 def test_lengths_of_time_take_their_largest_unit() -> None:

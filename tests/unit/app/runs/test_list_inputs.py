@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import create_table, times
-from tondo.app.cluster.service.replica import Loader
+from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
@@ -103,7 +103,7 @@ def test_lists_are_inputs_everywhere(platform: Platform, tondo: Any, tmp_path: P
     assert tondo("models", "predict", "shop.fraud", *asked).code == 0
     materialize(platform, platform.library().view("spending"), NOW, lambda *_: None)
     reads, path = platform.online(), platform.artifacts().path(version["digest"])
-    loader = Loader(reads, reads, platform.clock, cache_us=0, shared_us=0)
+    loader = ReplicaLoader(reads, reads, platform.clock, cache_us=0, shared_us=0)
     online = loader.model(DesiredModel("fraud", 1, str(path), version["digest"]))
     scores = online.score(rows, NOW).predictions
     assert scores == pq.read_table(out).column("prediction").to_pylist()

@@ -21,15 +21,15 @@ from tondo.app.installation.table_size import TableSize
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.run_folder import (
-    at_work,
     cancellable,
     commit,
+    hold_run_lock,
     interruption,
-    is_at_work,
+    is_run_active,
     settle,
 )
 from tondo.app.runs.service.runs import runs
-from tondo.app.runs.service.training import run_here, why_here
+from tondo.app.runs.service.training import local_training_reason, run_here
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -96,9 +96,9 @@ with at_work(Path({str(tmp_path)!r})):
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
-        assert is_at_work(tmp_path)
+        assert is_run_active(tmp_path)
         process.kill()
-    assert not is_at_work(tmp_path)
+    assert not is_run_active(tmp_path)
 
 
 def test_a_cancelled_run_registers_nothing(platform: Platform, tondo: Any) -> None:
@@ -136,7 +136,7 @@ def test_a_run_without_a_process_has_failed(platform: Platform, tondo: Any) -> N
     status = status_data(run_status("Running", "training", platform.clock.now(), {"by": "kim"}))
     with control(platform, "test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": spec, "status": status})
-    with at_work(folder):
+    with hold_run_lock(folder):
         assert runs(platform)[0]["phase"] == "Running"
     assert runs(platform)[0]["phase"] == "Failed"
     assert "its process ended" in tondo("why", "Run/killed").out
@@ -182,7 +182,7 @@ def test_only_much_work_is_worth_a_job(
 ) -> None:
     """A job takes longer to start than a small model to train; the command says which it is."""
     request = RunRequest(FAMILY, {})
-    assert why_here(platform, request) == "the platform is down"
+    assert local_training_reason(platform, request) == "the platform is down"
     monkeypatch.setattr(Platform, "cluster", lambda platform: object())
     monkeypatch.setattr(Platform, "table_sizes", lambda platform: {"lake.orders": TableSize(rows)})
     file = model_file(platform, FAMILY)
@@ -190,4 +190,6 @@ def test_only_much_work_is_worth_a_job(
         f"{file.read_text()}\nfrom dataclasses import replace\n"
         f"MODEL = replace(MODEL, resources=type(MODEL.resources)(workers={workers}))\n"
     )
-    assert why_here(platform, request) == ("the lake has only 10 rows" if is_here else "")
+    assert local_training_reason(platform, request) == (
+        "the lake has only 10 rows" if is_here else ""
+    )

@@ -20,7 +20,7 @@ from tests.support.training.trained import tried_here
 from tests.unit.conftest import create_table
 from tondo.app.installation.compose import open_platform
 from tondo.features.errors import DamagedData
-from tondo.training.package.mlflow import unpacked
+from tondo.training.package.mlflow import unpack_model
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -110,5 +110,5 @@ def test_an_archive_of_data_has_no_pickle(tmp_path: Path) -> None:
     with ZipFile(file := tmp_path / "model.mlflow-data", "w") as archive:
         archive.writestr("tondo-signature.json", json.dumps({"file": "m.pkl", "columns": ["a"]}))
         archive.writestr("model", b"")
-    with pytest.raises(DamagedData, match="not only data"), unpacked(file):
+    with pytest.raises(DamagedData, match="not only data"), unpack_model(file):
         pass

@@ -10,7 +10,7 @@ import pytest
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.paths import load_model
-from tondo.app.runs.service.apart_steps import ApartSteps, task_options
+from tondo.app.runs.service.apart_steps import IsolatedStepRunner, task_options
 from tondo.app.runs.service.cluster_fit import Node, check_fit
 from tondo.features import seconds
 from tondo.features.testing import ManualClock
@@ -56,7 +56,7 @@ def stepper(tmp_path: Path) -> Stepper:
     context = RunContext(
         load_model(file), frame, "r", folder, LocalTrainer(), ManualClock(0), silent
     )
-    return Stepper(context, None, ApartSteps(tmp_path / "home", file).run)
+    return Stepper(context, None, IsolatedStepRunner(tmp_path / "home", file).run)
 
 
 def test_a_step_apart_gives_what_it_gives_here(stepper: Stepper) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import Exporter, times
-from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
@@ -52,7 +52,7 @@ from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package, load_package, tree_digest
 from tondo.training.package.validation import compare_samples
 from tondo.training.progress import silent
-from tondo.training.retrieval import items_of, judged
+from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.spine import LABEL
 from tondo.training.steps import SAMPLES, RunContext
 from tondo.training.trainers.torch import TorchTrainer
@@ -208,7 +208,7 @@ def test_what_was_bought_suffices_to_learn_taste(tmp_path: Path) -> None:
         strict=True,
     )
     expected = [order[USERS.index(user)].index(ITEMS.index(item)) for user, item in rows]
-    runtime = judged(package, items_of(data))
+    runtime = evaluation_runtime(package, retrieval_items(data))
     assert runtime.predict(data.test.matrix).tolist() == expected
     found = evaluate("pairs", data, runtime)
     assert found.value("recall_10") == np.mean(np.array(expected) < 10)
@@ -284,7 +284,9 @@ def test_a_part_that_there_is_not_is_not_served(platform: Platform, package: Pac
     """The refusal names those that there are."""
     validate = PackageValidator(platform.artifacts(), lambda: LIBRARY)
     found = validate(FAMILY, Candidate(1, f"{package.digest}/product"))
-    assert found == Verdict("this model has no part 'product'", "Known parts: item, query.")
+    assert found == ValidationVerdict(
+        "this model has no part 'product'", "Known parts: item, query."
+    )
 
 
 def test_the_digest_of_a_version_covers_its_sides(package: Package, tmp_path: Path) -> None:

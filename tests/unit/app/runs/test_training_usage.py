@@ -21,9 +21,14 @@ from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.control.client import control
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.quotas.policy.usage import Used, spent
-from tondo.app.runs.service.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
-from tondo.app.runs.service.run_folder import at_work
+from tondo.app.quotas.policy.usage import TrainingUsage, exhausted_quota_reason
+from tondo.app.runs.service.compute_usage import (
+    USAGE_FILE,
+    saved_usage,
+    track_usage,
+    unrecorded_usage,
+)
+from tondo.app.runs.service.run_folder import hold_run_lock
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
 from tondo.features.system.compute_time import ComputeTime, count
 
@@ -85,7 +90,7 @@ def test_a_killed_training_gives_up_its_place(platform: Platform) -> None:
     folder = platform.home.training / "killed"
     folder.mkdir()
     status = status_data(run_status("Running", "training", platform.clock.now(), {}))
-    with at_work(folder), control(platform, "a test") as commands:
+    with hold_run_lock(folder), control(platform, "a test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
         assert "1 of 1" in TrainingQuotas(platform).over(FAMILY)
     assert TrainingQuotas(platform).over(FAMILY) == ""
@@ -93,19 +98,21 @@ def test_a_killed_training_gives_up_its_place(platform: Platform) -> None:
 
 def test_a_refusal_shows_a_small_usage() -> None:
     """Rounded to 0.0 hours, it would contradict itself."""
-    used, quota = Used(cpu_hours=0.0012), QuotaSpec(given="*", cpu_hours=0.001)
-    assert "0.0012 of 0.001 CPU hours" in spent({"Quota/teams": quota}, "shop", used)
+    used, quota = TrainingUsage(cpu_hours=0.0012), QuotaSpec(given="*", cpu_hours=0.001)
+    assert "0.0012 of 0.001 CPU hours" in exhausted_quota_reason(
+        {"Quota/teams": quota}, "shop", used
+    )
 
 
 def test_overlapping_and_resumed_trainings_count_once(tmp_path: Path) -> None:
     """GPU seconds are used here, because this test adds none of its own."""
     first, second = tmp_path / "first.json", tmp_path / "second.json"
-    with metered(first):
+    with track_usage(first):
         count(ComputeTime(gpu=100))
-        with metered(second):
+        with track_usage(second):
             count(ComputeTime(gpu=10))
     count(ComputeTime(gpu=1_000))
-    with metered(second):
+    with track_usage(second):
         count(ComputeTime(gpu=1))
     assert [saved_usage(file).gpu for file in (first, second)] == pytest.approx([105, 6])
 
@@ -118,7 +125,7 @@ def test_the_hours_of_a_killed_training_count(platform: Platform) -> None:
     status = status_data(run_status("Running", "training", platform.clock.now(), {}))
     with control(platform, "a test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
-    with metered(folder / USAGE_FILE):
+    with track_usage(folder / USAGE_FILE):
         count(ComputeTime(gpu=7_200))
     assert "2.0 of 1 GPU hours" in TrainingQuotas(platform).over(FAMILY)
     assert python_api.open().run("killed")["gpuSeconds"] == 7_200

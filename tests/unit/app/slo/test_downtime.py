@@ -15,20 +15,20 @@ from starlette.testclient import TestClient
 
 from tests.support.app.downtime import MODEL, door
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.book import AlertStore
 from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.api.application import build_app
-from tondo.app.api.console.rendering import HOME
+from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Candidate, Progress, status_of
+from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_of
 from tondo.app.catalog.platform_parts import PREDICTORS
 from tondo.app.catalog.resources import make
-from tondo.app.diagnostics.commands.top_page import plain
+from tondo.app.diagnostics.commands.top_page import render_plain
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.slo.policy.downtime import downtime_in
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period, percent
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock
 from tondo.serving.front_door.report import Report
@@ -60,17 +60,17 @@ def test_downtime_equals_a_count_of_single_moments(seed: int) -> None:
 def test_each_request_counts_once_however_reports_are_read(tmp_path: Path, seed: int) -> None:
     """Reports are read twice, skipped, out of order, and by a restarted control actor."""
     random, totals = Random(seed), {name: Counter[str]() for name in "ab"}
-    ledger, history = LevelLedger(tmp_path / "levels.db"), []
+    ledger, history = SloLedger(tmp_path / "levels.db"), []
     for step in range(1, 30):
         now = START + step * 10 * MINUTE
         for counts in totals.values():
             counts.update(answered=random.randrange(100), failed=random.randrange(3))
         history.append([door(name, START, now, **counts) for name, counts in totals.items()])
         if random.random() < 0.2:
-            ledger = LevelLedger(tmp_path / "levels.db")
+            ledger = SloLedger(tmp_path / "levels.db")
         ledger.observe(random.choice(history[-3:]), now)
     ledger.observe(history[-1], now)
-    assert ledger.lately(WINDOW, now) == {MODEL: Counts(**(totals["a"] + totals["b"]))}
+    assert ledger.recent_counts(WINDOW, now) == {MODEL: Counts(**(totals["a"] + totals["b"]))}
     assert ledger.coverage(now).downtime == []
 
 
@@ -83,9 +83,9 @@ class Shop:
         self.clock = ManualClock(platform.clock.now() // HOUR * HOUR + DAY)
         self.start = self.clock.now()
         self.platform = replace(platform, clock=self.clock)
-        self.ledger = LevelLedger(platform.home.levels)
+        self.ledger = SloLedger(platform.home.levels)
         with platform.catalog_writer("a test") as catalog:
-            steady = Progress(phase="Steady", serving=Candidate(1, "a"))
+            steady = RolloutProgress(phase="Steady", serving=Candidate(1, "a"))
             before = catalog.get("Deployment", "fraud").status
             catalog.set_status("Deployment", "fraud", status_of(steady, self.start, before))
         monkeypatch.setattr(Platform, "cluster", lambda _: object() if self.is_running else None)
@@ -197,14 +197,14 @@ def test_time_that_nobody_has_observed_is_unknown(served: Shop) -> None:
     now = served.clock.now()
     served.ledger.observe([door("first", served.start, now, 3_600)], now)
     assert served.slo()["hour"]["availability"] == 1
-    assert served.ledger.lately(RECENT, now) == {MODEL: Counts(3_600)}
+    assert served.ledger.recent_counts(RECENT, now) == {MODEL: Counts(3_600)}
 
 
 def test_the_table_shows_downtime_apart(applied: Path, tondo: Any) -> None:
     """While the platform is down, with a note that the failures are estimates."""
     platform = open_platform()
     now = platform.clock.now()
-    LevelLedger(platform.home.levels).observe([door("a", now - MINUTE, now, 10**9)], now)
+    SloLedger(platform.home.levels).observe([door("a", now - MINUTE, now, 10**9)], now)
     ran = tondo("slo")
     assert "DOWNTIME" in ran.out
     assert "ESTIMATED FAILURES" in ran.out
@@ -227,21 +227,21 @@ def test_a_steady_deployment_is_green_only_if_it_is_healthy(served: Shop, troubl
     served.serve("second", 2 * MINUTE, answered=100, failed=5 if trouble == "failing" else 0)
     if trouble == "at risk":
         alert = Alert(PREDICTORS, "replicas", "no replica")
-        AlertBook(platform.home.alerts).note([alert], served.clock.now(), deliver=False)
+        AlertStore(platform.home.alerts).note([alert], served.clock.now(), deliver=False)
     served.clock.advance(2 * MINUTE if trouble == "unknown" else 0)
     served.is_running = trouble != "down"
     CheckLedger(platform.home.alert_checks, lambda _: True).save(checked_at=served.clock.now())
     key = platform.keys().create("ann", role="viewer", projects=["shop"])
     with TestClient(build_app(platform), headers={"Origin": "http://testserver"}) as browser:
-        home = browser.post(f"{HOME}/sign-in", data={"key": key}).text
-        pages = [browser.get(f"{HOME}/deployments{path}").text for path in ("", "/fraud")]
+        home = browser.post(f"{CONSOLE_PATH}/sign-in", data={"key": key}).text
+        pages = [browser.get(f"{CONSOLE_PATH}/deployments{path}").text for path in ("", "/fraud")]
     assert ("All is well" in home) == ('class="budget"' in home) == (not trouble)
     for page in pages:
         assert ('class="badge good"' in page) == (not trouble)
         assert f">{trouble.capitalize() or 'Steady'}<" in page
     look = {"at": "2027-01-15T08:00:00Z", "needed": [], "streams": []}
     look["deployments"] = [served.slo() | {"traffic": None}]
-    top = plain(look, look)
+    top = render_plain(look, look)
     assert ("All is well" in top) == (not trouble)
     assert top.endswith(trouble)
 

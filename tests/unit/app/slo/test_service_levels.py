@@ -13,8 +13,8 @@ from tondo.app.alerts.service.data_alerts import stale_alerts
 from tondo.app.client.opening import open as tondo_at
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
-from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
-from tondo.app.slo.service.ledger import LevelLedger
+from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, budget_usage, is_spent
+from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.system.clock import SystemClock
 
@@ -22,19 +22,19 @@ NOW = 1_800_000_000_000_000 // HOUR * HOUR
 
 
 @pytest.fixture
-def ledger(tmp_path: Path) -> LevelLedger:
-    return LevelLedger(tmp_path / "levels.db")
+def ledger(tmp_path: Path) -> SloLedger:
+    return SloLedger(tmp_path / "levels.db")
 
 
-def test_the_ledger_adds_what_is_new(tmp_path: Path, ledger: LevelLedger) -> None:
+def test_the_ledger_adds_what_is_new(tmp_path: Path, ledger: SloLedger) -> None:
     """Replicas count since their start; neither theirs nor the control loop's restart matters."""
     ledger.add({"a": {"fraud": (10, 1, 2)}, "b": {"fraud": (5, 0, 0), "eta": (1, 0, 0)}}, NOW)
-    ledger = LevelLedger(tmp_path / "levels.db")
+    ledger = SloLedger(tmp_path / "levels.db")
     ledger.add({"a": {"fraud": (12, 2, 2)}, "c": {"fraud": (1, 0, 1)}}, NOW + MINUTE)
     assert ledger.since(NOW) == {"fraud": Counts(18, 2, 3), "eta": Counts(1, 0, 0)}
 
 
-def test_the_ledger_merges_and_forgets_old_rows(ledger: LevelLedger) -> None:
+def test_the_ledger_merges_and_forgets_old_rows(ledger: SloLedger) -> None:
     """The sums stay the same for 90 days, also of a replica that counts on."""
     for number in range(1, 25):
         ledger.add({"a": {"fraud": (number, 0, 0)}}, NOW + number * 5 * MINUTE)
@@ -45,19 +45,19 @@ def test_the_ledger_merges_and_forgets_old_rows(ledger: LevelLedger) -> None:
     assert ledger.since(0) == {"fraud": Counts(2, 0, 0)}
 
 
-def test_what_is_added_up_follows(ledger: LevelLedger) -> None:
+def test_what_is_added_up_follows(ledger: SloLedger) -> None:
     """The sums of an hour and of a month are those of all rows, whoever has written last."""
     for number in range(1, 100):
         now = NOW + number * 7 * MINUTE
         ledger.add({"a": {"fraud": (number, 0, 0)}}, now)
         for length, step in ((RECENT, 5 * MINUTE), (WINDOW, HOUR)):
-            (found,) = ledger.lately(length, now).values()
+            (found,) = ledger.recent_counts(length, now).values()
             least, most = (ledger.since(now - back)["fraud"] for back in (length, length + step))
             assert least.answered <= found.answered <= most.answered
-    assert ledger.lately(RECENT, now + DAY) == {}
+    assert ledger.recent_counts(RECENT, now + DAY) == {}
 
 
-def test_nothing_is_measured_before_the_first_request(ledger: LevelLedger) -> None:
+def test_nothing_is_measured_before_the_first_request(ledger: SloLedger) -> None:
     """Reading creates no file."""
     assert ledger.since(0) == {}
 
@@ -78,7 +78,7 @@ def test_a_budget_is_a_share_of_the_requests(
     counts: Counts, availability: float, share: float | None
 ) -> None:
     """A few failures among few requests are not judged, but an outage is."""
-    found = spent(counts, availability)
+    found = budget_usage(counts, availability)
     assert found == (None if share is None else pytest.approx(share))
     assert is_spent(counts, availability) == (share is not None and share >= 1)
 
@@ -91,7 +91,7 @@ def test_the_report_says_what_was_promised_and_measured(
     assert (quiet["budgetLeft"], quiet["burnRate"], quiet["month"]["availability"]) == (None,) * 3
     assert quiet["freshness"] == [{"source": "payments", "newest": None, "stale": True}]
     now = SystemClock().now()
-    ledger = LevelLedger(Home(tondo_home).levels)
+    ledger = SloLedger(Home(tondo_home).levels)
     ledger.add({"a": {"shop.fraud": (29_985, 15, 300)}}, now - 2 * DAY)
     (row,) = tondo_at(tondo_home).slo("shop")
     assert (row["deployment"], row["project"], row["tier"]) == ("fraud", "shop", 2)

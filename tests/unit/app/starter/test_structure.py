@@ -17,7 +17,7 @@ from tests.support.app.starter.structure import ROWS, Draft, Drafter, days, loan
 from tests.support.app.starter.structure import draft as draft
 from tests.support.app.starter.structure import random as random
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.key_names import says_id, stem
+from tondo.app.starter.service.draft.key_names import is_id_name, stem
 from tondo.features.durations import DAY
 
 
@@ -41,8 +41,8 @@ def test_spellings_of_a_key_have_one_stem(names: Sequence[str]) -> None:
 
 def test_words_that_end_in_id_are_not_ids() -> None:
     """Although ``CustomerID`` arrives in lower case."""
-    assert not any(map(says_id, ("amount_paid", "is_valid", "uric_acid", "bid", "turkey")))
-    assert all(map(says_id, ("customerid", "userid", "zip", "uid")))
+    assert not any(map(is_id_name, ("amount_paid", "is_valid", "uric_acid", "bid", "turkey")))
+    assert all(map(is_id_name, ("customerid", "userid", "zip", "uid")))
 
 
 def test_a_weak_link_is_named_and_its_hint_works(

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.app.event_intake import STILL, TAPS
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -25,7 +25,9 @@ def platform(tmp_path: Path) -> Platform:
     """An installation that knows two sources, one of them streamed."""
     made = Platform(load_settings().model_copy(update={"home": tmp_path / "h"}))
     with made.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(TAPS), 0), Put(of_definition(STILL), 0)])
+        catalog.write(
+            [Put(resource_from_definition(TAPS), 0), Put(resource_from_definition(STILL), 0)]
+        )
     return made
 
 
@@ -39,7 +41,7 @@ def push(intake: EventIntake, events: Any, source: str = "taps") -> dict[str, An
     return intake.push(source, orjson.dumps(events), False)
 
 
-def test_events_stand_where_the_answer_says(platform: Platform) -> None:
+def test_events_are_stored_at_the_returned_offsets(platform: Platform) -> None:
     """Each in its partition, as files are placed, from the offset that was told."""
     intake = EventIntake(platform)
     told = [push(intake, taps(20)), push(intake, taps(1)[0])]
@@ -63,7 +65,7 @@ def test_the_answer_has_decisions_about_local_times(platform: Platform) -> None:
     """At the end of daylight saving time in New York, 01:30 occurs twice."""
     clock = replace(TAPS, name="clock", stream="clock", times="America/New_York")
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(clock), 0)])
+        catalog.write([Put(resource_from_definition(clock), 0)])
     intake = EventIntake(platform)
     events = [{"id": "a", "at": f"2025-11-02 0{hour}:30"} for hour in (0, 1)]
     assert "remarks" not in push(intake, events[0], "clock")
@@ -109,7 +111,7 @@ def test_a_partition_that_somebody_else_has(platform: Platform) -> None:
     assert other.append(0, [{}]) + other.append(1, [{}]) == 25
 
 
-def test_a_source_is_as_it_is_defined_now(platform: Platform) -> None:
+def test_intake_uses_the_current_source_definition(platform: Platform) -> None:
     """A column that was applied is taken from then on."""
     intake = EventIntake(platform)
     more = {**taps(1)[0], "amount": 1.5}
@@ -117,6 +119,8 @@ def test_a_source_is_as_it_is_defined_now(platform: Platform) -> None:
         push(intake, more)
     changed = TAPS.with_schema({**TAPS.columns, "amount": "float"})
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(changed), catalog.get("Source", "taps").version)])
+        catalog.write(
+            [Put(resource_from_definition(changed), catalog.get("Source", "taps").version)]
+        )
     assert push(intake, more)["events"] == 1
     assert intake.append("taps", 0, [{"id": "x"}]) >= 1

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.app.event_intake import STILL, TAPS
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -50,7 +50,7 @@ def test_the_status_says_whether_a_retry_can_succeed(
     """It can for a stream that was just applied."""
     platform = Platform(load_settings().model_copy(update={"home": tmp_path / "h"}))
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(each), 0) for each in (STILL, TAPS, TOPIC)])
+        catalog.write([Put(resource_from_definition(each), 0) for each in (STILL, TAPS, TOPIC)])
     with pytest.raises(TondoError, match=message) as caught:
         asyncio.run(CheckedEvents(platform, NoWriter()).push(source, b"{}", False))
     assert status_of(caught.value)[0] == status

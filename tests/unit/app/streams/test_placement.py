@@ -12,7 +12,7 @@ from tondo.app.cluster.policy.reconcile import Desired, Observed, StartActor, St
 from tondo.app.cluster.service.up import check_nodes
 from tondo.app.errors import Conflict
 from tondo.app.installation.settings import load_settings
-from tondo.app.streams.policy.placement import crowded, emptiest
+from tondo.app.streams.policy.placement import least_loaded_node, workers_to_move
 
 NODES = st.sets(st.sampled_from("abcde"), min_size=1)
 PLACES = st.dictionaries(st.integers(0, 30).map("w{}".format), st.sampled_from("abcde"))
@@ -24,15 +24,15 @@ def test_after_all_moves_nodes_are_even(places: dict[str, str], nodes: set[str])
 
     Workers on a node that is not listed have to move as well.
     """
-    moving = crowded(places, nodes)
+    moving = workers_to_move(places, nodes)
     before = Counter(places.values())
     for worker in moving:
         del places[worker]
     for worker in sorted(moving):
-        places[worker] = emptiest(places, nodes)
+        places[worker] = least_loaded_node(places, nodes)
     load = Counter(places.values())
     assert max(load[n] for n in nodes) - min(load[n] for n in nodes) <= 1
-    assert crowded(places, nodes) == frozenset()
+    assert workers_to_move(places, nodes) == frozenset()
     assert len(moving) == sum(max(0, before[n] - load[n]) for n in "abcde")
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.view_versions import Defined
+from tondo.app.catalog.resources import resource_from_definition
+from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.service.online import get_online
 from tondo.app.data.service.online import materialize as bring_online
 from tondo.app.data.service.stream_ingest import ingest_stream
@@ -104,7 +104,7 @@ def test_rows_are_in_the_lake_when_the_command_returns(platform: Platform, tmp_p
     assert platform.lake().describe("lake.taps").rows == 10
 
 
-def test_late_events_are_told(platform: Platform, tmp_path: Path) -> None:
+def test_late_events_are_reported(platform: Platform, tmp_path: Path) -> None:
     """They happened longer before their append than the source allows."""
     late = Source("taps", table="lake.taps", stream="taps", event_time="at", available_at="known",
                   lateness=1_000_000, partitions=1, schema=dict(TAPS.columns))  # fmt: skip
@@ -112,10 +112,10 @@ def test_late_events_are_told(platform: Platform, tmp_path: Path) -> None:
     assert (done["rows"], done["late"], done["snapshot"]) == (0, 3, None)
 
 
-def test_what_is_online_has_it_at_once(platform: Platform, tmp_path: Path) -> None:
+def test_online_views_get_streamed_rows_immediately(platform: Platform, tmp_path: Path) -> None:
     """Applied views of the source are brought up to date on the way."""
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in (CARD, TAPS, VIEW)])
+        catalog.write([Put(resource_from_definition(one), 0) for one in (CARD, TAPS, VIEW)])
     store = platform.online()
     version = Version(view_id(VIEW), 1, 0, 2, 0)
     store.write_tail(version, [])
@@ -127,15 +127,15 @@ def test_what_is_online_has_it_at_once(platform: Platform, tmp_path: Path) -> No
     assert sum(position.offset for position in found[0].positions) == 10
 
 
-def test_an_earlier_meaning_has_it_too_while_it_is_read(platform: Platform, tmp_path: Path) -> None:
+def test_older_definitions_in_use_get_streamed_rows(platform: Platform, tmp_path: Path) -> None:
     """Events reach what a service pins; what nobody reads is left as it was."""
     before = [replace(VIEW, features={"n": count().over(days(d))}) for d in (1, 2)]
     pin = FeatureService("pinned", [f"tapping@{before[0].fingerprint}:n"])
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in (CARD, TAPS, before[0])])
+        catalog.write([Put(resource_from_definition(one), 0) for one in (CARD, TAPS, before[0])])
         for number, view in enumerate([before[1], VIEW], 1):
-            catalog.write([Put(of_definition(view), number)])
-        catalog.write([Put(of_definition(pin), 0)])
+            catalog.write([Put(resource_from_definition(view), number)])
+        catalog.write([Put(resource_from_definition(pin), 0)])
     store = platform.online()
     for view in before:
         version = Version(view_id(view), 1, 0, 2, 0)
@@ -156,7 +156,7 @@ def test_a_source_without_a_stream_is_refused(platform: Platform, tmp_path: Path
                   available_at="known", schema={"at": "time", "known": "time"})  # fmt: skip
     library = Library.from_definitions([TAPS, VIEW])
     assert streamed_source(library, "taps") == TAPS
-    assert Defined(library).fed_by(TAPS) == [VIEW]
+    assert ActiveDefinitions(library).views_for_source(TAPS) == [VIEW]
     with pytest.raises(NotFound, match="no source has the stream 'tap'"):
         streamed_source(library, "tap")
     with pytest.raises(Conflict, match="taps, twin"):
@@ -183,7 +183,7 @@ def test_changes_of_a_database_reach_the_online_store(platform: Platform, tmp_pa
     features = {"n": count(), "x": total(col("x")).over(days(30_000))}
     view = FeatureView("billing", entity=CARD, source=source, features=features)
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in (CARD, source, view)])
+        catalog.write([Put(resource_from_definition(one), 0) for one in (CARD, source, view)])
     header, at = "card,x,was,at,known\n", "2026-01-01T00:00Z,"
     bills, changes = tmp_path / "bills.csv", tmp_path / "changes.csv"
     bills.write_text(f"{header}a,0.1,false,{at}\na,0.2,false,{at}\nb,5.0,false,{at}\n")
@@ -210,7 +210,7 @@ def test_a_view_brought_online_later_has_what_was_streamed(
 ) -> None:
     """Without a cluster, too: available since the cut, or before it and not in the lake yet."""
     with platform.catalog_writer("a test") as catalog:
-        catalog.write([Put(of_definition(one), 0) for one in (CARD, TAPS, VIEW)])
+        catalog.write([Put(resource_from_definition(one), 0) for one in (CARD, TAPS, VIEW)])
     ingest(platform, write(tmp_path / "a.csv", *taps(8)))
     now = platform.clock.now()
     with closing(platform.event_log("taps", 2)) as log:  # as pushed a moment before the end

@@ -10,7 +10,16 @@ import sys
 import pytest
 
 from tondo.app.models.commands import _metric_cells
-from tondo.app.terminal.output import Output, aligned, brief, cell, note, say, show_list, show_one
+from tondo.app.terminal.output import (
+    Output,
+    align_columns,
+    cell,
+    format_short_time,
+    note,
+    say,
+    show_list,
+    show_one,
+)
 
 LONG = "flights.arrival_delay-20261124-211936-259d"
 ROWS = [
@@ -60,9 +69,9 @@ def test_an_empty_listing_says_so(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_times_are_brief_in_tables() -> None:
     """To the second, in UTC; what has no time is a dash."""
-    assert brief("2026-11-24T21:21:42.947281Z") == "2026-11-24 21:21:42Z"
-    assert brief("2026-11-24T21:21:42Z") == "2026-11-24 21:21:42Z"
-    assert brief(None) == "-"
+    assert format_short_time("2026-11-24T21:21:42.947281Z") == "2026-11-24 21:21:42Z"
+    assert format_short_time("2026-11-24T21:21:42Z") == "2026-11-24 21:21:42Z"
+    assert format_short_time(None) == "-"
 
 
 @pytest.mark.parametrize(
@@ -81,7 +90,7 @@ def test_metrics_stand_side_by_side() -> None:
         {"name": "brier", "split": "test", "segment": "", "value": 0.125},
         {"name": "auc", "split": "test", "segment": "origin=JFK", "value": 0.5},
     ]
-    assert aligned(_metric_cells(metrics)) == [
+    assert align_columns(_metric_cells(metrics)) == [
         "METRICS          auc     brier",
         "test             0.7500  0.1250",
         "test origin=JFK  0.5000  -",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tondo.app.runs.service.run import ProgressText
-from tondo.app.terminal.progress import Lines, Pace, progress
+from tondo.app.terminal.progress import EtaEstimator, ProgressLogger, progress
 from tondo.training.progress import Progress
 
 
@@ -21,7 +21,7 @@ class Seconds:
 def test_the_speed_and_the_time_left_are_those_of_the_step() -> None:
     """Neither the start of workers counts, nor rounds that were done in an earlier attempt."""
     clock = Seconds()
-    text_of, pace = ProgressText(clock), Pace(clock)
+    text_of, pace = ProgressText(clock), EtaEstimator(clock)
     assert text_of(Progress("prepare")) == "prepare"
     assert text_of(Progress("train", 0, 300, rows=1_234)) == "train"
     assert pace("train", 0, 300) == "0 of 300"
@@ -38,7 +38,7 @@ def test_the_speed_and_the_time_left_are_those_of_the_step() -> None:
 def test_a_log_has_a_line_for_each_step_and_few_more(capsys: pytest.CaptureFixture[str]) -> None:
     """Ten hours of reports every half second make fewer than 200 lines, without control codes."""
     clock = Seconds()
-    lines = Lines("m", clock)
+    lines = ProgressLogger("m", clock)
     for clock.now in range(100):
         lines("join", 0, 0)
     for half_seconds in range(72_000):

@@ -119,7 +119,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
 
 
 @pytest.mark.parametrize("what", WRONG)
-def test_a_wrong_definition_says_where_and_how_to_mend_it(what: str) -> None:
+def test_invalid_definition_reports_location_and_hint(what: str) -> None:
     """Whatever people try is refused as a definition, never as a trace and never at run time."""
     define, hint = WRONG[what]
     with pytest.raises(DefinitionError) as told:
@@ -140,7 +140,7 @@ def test_an_id_may_be_several_columns() -> None:
     assert to_data(single)["event_id"] == single.event_id == "n"
 
 
-def test_when_may_have_its_values_at_once() -> None:
+def test_when_accepts_values_as_arguments() -> None:
     """``when(c, x, y)`` is ``when(c).then(x).otherwise(y)``, and None is a value."""
     for x, y in ((1.0, 0.0), (delay, None), (None, 0)):
         chained = view(f.last(f.when(delay > 1).then(x).otherwise(y)))
@@ -154,7 +154,7 @@ def test_a_bound_may_be_left_out_of_clip() -> None:
     assert view(f.last(delay.clip(high=9))) == view(f.last(delay.clip(None, 9)))
 
 
-def test_a_request_view_may_read_what_only_a_service_names() -> None:
+def test_request_view_can_read_a_service_role() -> None:
     """``ref('before:few')`` is right where a service gives the view that role."""
     before = view(f.last(at)).as_("before", key={"carrier": "last_carrier"})
     reads = asked(f.ref("before:few").is_null())

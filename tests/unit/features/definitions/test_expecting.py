@@ -25,7 +25,7 @@ from tondo.features import (
 from tondo.features.offline.ingest import REASON, ingest
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.log import Event
-from tondo.features.stream.screen import Screen
+from tondo.features.stream.screen import EventClassifier
 
 NOW = 1_735_689_600_000_000
 RULES = {
@@ -66,7 +66,7 @@ def test_files_and_streams_agree(tmp_path: Path, keep: bool) -> None:
     file.write_text("\n".join(["at,shop,amount", *(f"2025-01-01T00:00:00Z,{c}" for c in cells)]))
     report = ingest(lake, made, [file])
     events = [Event(n, NOW + n, {"at": NOW, **row}) for n, row in enumerate(ROWS)]
-    block = Screen(made, 0, quarantined={})(events)
+    block = EventClassifier(made, 0, quarantined={})(events)
     expected = [f"not as expected: {reason}" for reason in REASONS if reason]
     letters = lake.scan("lake.sales_dead_letters")
     assert sorted(letters[REASON].to_pylist()) == sorted(expected)

@@ -10,7 +10,7 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.consistency import AT, Logged, comparable
+from tondo.features.online.consistency import AT, LoggedRows, comparable_rows
 from tondo.features.online.served import Position
 from tondo.features.values.dtypes import to_arrow
 
@@ -26,7 +26,7 @@ def test_what_looks_back_to_events_that_are_gone_is_not_checked() -> None:
     times = [first - 1, first, now]
     spine = pa.table({"k": ["a"] * 3, AT: pa.array(times, to_arrow("time"))})
     positions = [Position(1, time) for time in times]
-    logged = Logged(spine, {}, {"v": positions}, {"v__n": np.array([True, True, False])})
+    logged = LoggedRows(spine, {}, {"v": positions}, {"v__n": np.array([True, True, False])})
     plan = resolve(Library.from_definitions([view]), "v:*")
-    checked = comparable(plan, lake, logged, now).checked["v__n"]
+    checked = comparable_rows(plan, lake, logged, now).checked["v__n"]
     assert checked.tolist() == [False, True, False]

@@ -12,13 +12,13 @@ from tests.support.logged import logged
 from tondo.features import col, ref
 from tondo.features.durations import HOUR
 from tondo.features.online.materialize import view_id
-from tondo.features.online.served import ServedMany
+from tondo.features.online.served import ServedBatch
 from tondo.features.online.store import Version
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import Scored
+from tondo.serving.models.model import ScoreResult
 from tondo.serving.models.model import Version as Answering
-from tondo.serving.prediction_logs.records import Entry
+from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package.columns import compile_rows, matrix_columns
 from tondo.training.package.many_rows import compile_many
 
@@ -45,7 +45,7 @@ def read(world: World, *members: Any, **options: Any) -> tuple[Any, list[Any]]:
 def test_many_rows_get_what_each_would_get(world: World) -> None:
     """Values, states and positions, of two views and the request; also of some of the rows."""
     together, alone = read(world, VIEW, COMPUTED, OTHER)
-    assert isinstance(together, ServedMany)
+    assert isinstance(together, ServedBatch)
     assert [*together] == alone
     assert [*together[250:270]] == alone[250:270]
     assert [*together[298:400]] == alone[298:]
@@ -85,7 +85,9 @@ def test_the_log_has_the_same_rows(world: World) -> None:
     shape = request_shape(plan(VIEW, COMPUTED, OTHER))
     scores = [float(number) for number in range(len(ROWS))]
     entries = [
-        Entry("r", Answering("m", 1), shape, ROWS, 5, Scored(scores, served, degradation), 9)
+        PredictionEntry(
+            "r", Answering("m", 1), shape, ROWS, 5, ScoreResult(scores, served, degradation), 9
+        )
         for served in (together, alone)
         for degradation in [degradation_of(shape.outputs, served)]
     ]

@@ -13,7 +13,7 @@ import tondo.features as f
 from tests.support.features.durations import stored
 from tondo.features import col, days, ref
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.definitions.resolution import over_outputs
+from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import micros
 
@@ -79,7 +79,7 @@ def requested(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:
 def model_column(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:
     """Through a join and then the columns of a model."""
     plan = resolve(Library.from_definitions([joined_view(view, build)]), "w:a,v:b")
-    expr = over_outputs(plan, build(col("w__a"), col("v__b")))
+    expr = convert_output_units(plan, build(col("w__a"), col("v__b")))
     schema = {output.column: output.dtype for output in plan.outputs}
     return compile_row(expr, schema)({"w__a": values["a"], "v__b": values["b"]}, micros(NOW))
 

@@ -25,7 +25,7 @@ from tondo.features import (
 from tondo.features.definitions.facts import ALWAYS, ARRIVED, HELD_SINCE
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.offline.dated_spine import Dates, write_dated_spine
+from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.memory import MemoryLake
 
@@ -51,7 +51,7 @@ def test_each_entity_of_any_source_comes_once_for_each_time(tmp_path: Path) -> N
         ]
         for name in ("l", "r")
     }
-    lake, dates = lake_of(events), Dates(20, 70, 30)
+    lake, dates = lake_of(events), DateRange(20, 70, 30)
     seen = [row for rows in events.values() for row in rows if row[0]]
     wanted = plan(*(view.as_(view.name, key={"a": "who"}) for view in VIEWS))
     first, second = (write_dated_spine(wanted, lake, dates, tmp_path / n, "t")
@@ -65,7 +65,7 @@ def test_each_entity_of_any_source_comes_once_for_each_time(tmp_path: Path) -> N
 
 
 def spine_rows(
-    wanted: ServicePlan, lake: Lake, dates: Dates, out: Path, **options: Any
+    wanted: ServicePlan, lake: Lake, dates: DateRange, out: Path, **options: Any
 ) -> list[Any]:
     """The sorted rows of a dated spine, with times in µs."""
     keys, times = pq.read_table(write_dated_spine(wanted, lake, dates, out, **options)).columns
@@ -105,7 +105,7 @@ def test_rows_equal_a_slow_reference(seed: int, tmp_path: Path) -> None:
         "v", entity=Entity("k", key="k", type=int), source=source, features={"n": count()}
     )
     wanted = resolve(Library.from_definitions([FeatureService("s", [view], lag=lag)]), "s")
-    dates = Dates(20_000, 60_000, 5_000 if has_step else None)
+    dates = DateRange(20_000, 60_000, 5_000 if has_step else None)
     rows = spine_rows(wanted, lake, dates, tmp_path / "x.parquet", inclusive=inclusive)
     assert rows == sorted(expected)
     assert rows
@@ -118,7 +118,11 @@ def test_an_export_without_times_adds_no_future_entities(tmp_path: Path) -> None
     lake.create(source_table(facts))
     rows = [{"b": b, HELD_SINCE: ALWAYS, ARRIVED: 100} for b in (1, 2)]
     lake.append(facts.table, pa.Table.from_pylist(rows, source_table(facts).schema))
-    entity, dates, out = Entity("b", key="b", type=int), Dates(10, 30, 10), tmp_path / "x.parquet"
+    entity, dates, out = (
+        Entity("b", key="b", type=int),
+        DateRange(10, 30, 10),
+        tmp_path / "x.parquet",
+    )
     profile = FeatureView("p", entity=entity, source=facts, features={"x": last(col("b"))})
     orders = FeatureView("o", entity=entity, source=LEFT, features={"n": count()})
     assert spine_rows(plan(profile, orders), lake, dates, out) == [(1, 10), (1, 20), (2, 20)]
@@ -130,5 +134,7 @@ def test_features_of_several_entities_need_a_spine(tmp_path: Path) -> None:
     single = FeatureView("single", entity=Entity("b", key="b", type=int), source=LEFT,
                          features={"n": count()})  # fmt: skip
     with pytest.raises(BadInput, match="need a, b and do not all belong to one entity"):
-        write_dated_spine(plan(VIEWS[0], single), MemoryLake(), Dates(0, 1), tmp_path / "x.parquet")
+        write_dated_spine(
+            plan(VIEWS[0], single), MemoryLake(), DateRange(0, 1), tmp_path / "x.parquet"
+        )
     assert not list(tmp_path.glob("*.parquet"))

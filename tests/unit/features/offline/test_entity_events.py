@@ -12,8 +12,8 @@ import pytest
 from tests.support.features.materialize import SOURCE, VIEW, lake_of
 from tests.support.features.staged_tail import KEYS, events
 from tondo.features import Entity
-from tondo.features.algebra.view import counting
-from tondo.features.online.materialize import events_of_entity, pieces_before
+from tondo.features.algebra.view import valid_events
+from tondo.features.online.materialize import entity_events, pieces_before
 
 CUT = 80_000
 
@@ -24,9 +24,9 @@ def test_other_entities_are_looked_at_only_for_its_ids(event_id: Any) -> None:
     source = replace(SOURCE, event_id=event_id)
     view, lake = replace(VIEW, source=source), lake_of(*events(2_000))
     snapshot = lake.describe(source.table).snapshot or 0
-    whole = counting(pa.concat_tables(pieces_before(view, lake, snapshot, CUT)), source)
+    whole = valid_events(pa.concat_tables(pieces_before(view, lake, snapshot, CUT)), source)
     for key in KEYS[:60]:
-        found = events_of_entity(view, lake, snapshot, CUT, [key])
+        found = entity_events(view, lake, snapshot, CUT, [key])
         expected = whole.filter(pc.fill_null(pc.equal(whole.column("k"), key or ""), False))
         assert found.num_rows == expected.num_rows
         order = [(name, "ascending") for name in whole.column_names]
@@ -40,6 +40,6 @@ def test_a_key_of_several_parts_is_compared_as_a_whole() -> None:
     lake = lake_of(*events(2_000))
     snapshot = lake.describe(SOURCE.table).snapshot or 0
     (first, *_) = [row for row in lake.scan(SOURCE.table).to_pylist() if row["k"] and row["id"]]
-    found = events_of_entity(view, lake, snapshot, 200_000, [first["k"], first["id"]])
+    found = entity_events(view, lake, snapshot, 200_000, [first["k"], first["id"]])
     assert {(row["k"], row["id"]) for row in found.to_pylist()} <= {(first["k"], first["id"])}
-    assert events_of_entity(view, lake, snapshot, 200_000, [first["k"], None]).num_rows == 0
+    assert entity_events(view, lake, snapshot, 200_000, [first["k"], None]).num_rows == 0

@@ -12,7 +12,7 @@ import pytest
 
 from tondo.features import Source
 from tondo.features.offline import events
-from tondo.features.offline.events import EventFile, each_file, grouped
+from tondo.features.offline.events import EventFile, group_files, iter_file_tables
 from tondo.features.system import lake_files
 
 SOURCE = Source("s", table="lake.s", event_time="at", schema={"n": int, "at": "time"})
@@ -35,26 +35,26 @@ def test_rows_come_in_order_while_others_are_on_their_way(
     files: list[EventFile], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No file is read before there is room for it."""
-    together = threading.Barrier(lake_files._AHEAD, timeout=20)
+    together = threading.Barrier(lake_files._MAX_CONCURRENT_READS, timeout=20)
     read, begun = events._read_file, []
 
     def watched(file: EventFile, *more: Any) -> pa.Table:
         begun.append(file.path)
-        if len(begun) <= lake_files._AHEAD:
+        if len(begun) <= lake_files._MAX_CONCURRENT_READS:
             together.wait()
         return read(file, *more)
 
     monkeypatch.setattr(events, "_read_file", watched)
-    coming = each_file(files, SOURCE, ["n"])
+    coming = iter_file_tables(files, SOURCE, ["n"])
     assert next(coming).column("n").to_pylist() == [0, 1, 2]
-    assert len(begun) == lake_files._AHEAD
+    assert len(begun) == lake_files._MAX_CONCURRENT_READS
     assert pa.concat_tables(coming).column("n").to_pylist() == [*range(3, 60)]
 
 
 def test_a_file_that_is_gone_is_an_error(files: list[EventFile]) -> None:
     """After the rows of those before it."""
     Path(files[2].path).unlink()
-    coming = each_file(files, SOURCE, ["n"])
+    coming = iter_file_tables(files, SOURCE, ["n"])
     assert [next(coming).num_rows for _ in range(2)] == [ROWS, ROWS]
     with pytest.raises(FileNotFoundError):
         next(coming)
@@ -63,7 +63,7 @@ def test_a_file_that_is_gone_is_an_error(files: list[EventFile]) -> None:
 def test_small_files_are_read_together(files: list[EventFile]) -> None:
     """Up to a number of rows, and a large one alone."""
     sizes = [9, 400_000, 99_000, 2_000, 900_000, 1]
-    groups = grouped([EventFile("", size) for size in sizes], 500_000)
+    groups = group_files([EventFile("", size) for size in sizes], 500_000)
     assert [[file.rows for file in group] for group in groups] == [
         [9, 400_000, 99_000],
         [2_000],

@@ -13,8 +13,8 @@ import pytest
 from tondo.features.durations import HOUR
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg import IcebergLake, footprints
-from tondo.features.offline.lake import MARK, Condition, TableSpec
-from tondo.features.offline.upkeep import Verdict
+from tondo.features.offline.lake import MARK_PREFIX, Condition, TableSpec
+from tondo.features.offline.upkeep import RetentionPlan
 from tondo.features.testing import ManualClock
 
 TABLE = "lake.numbers"
@@ -32,10 +32,10 @@ def test_generated_changes_give_the_same_footprint(tmp_path: Path, seed: int) ->
 
     def expire() -> None:
         old = [snapshot.id for snapshot in lake.history(TABLE).snapshots[:-1]]
-        lake.retain(TABLE, Verdict(gone=frozenset(chance.sample(old, len(old) // 2))), 0)
+        lake.retain(TABLE, RetentionPlan(gone=frozenset(chance.sample(old, len(old) // 2))), 0)
 
     changes = [
-        *[lambda: lake.append(TABLE, ROWS, summary={f"{MARK}at": str(clock.now())})] * 3,
+        *[lambda: lake.append(TABLE, ROWS, summary={f"{MARK_PREFIX}at": str(clock.now())})] * 3,
         lambda: lake.append(TABLE, ROWS, digest=f"stream/0/{clock.now()}"),
         lambda: lake.replace(TABLE, [Condition("n", "==", 1)], ROWS),
         lambda: lake.compact(TABLE),

@@ -11,11 +11,11 @@ import pyarrow.parquet as pq
 from tests.support.features.dated_spine import LEFT, RIGHT, VIEWS, plan
 from tests.support.features.online_world import CUT, SOURCE, VIEW
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.dated_spine import Dates, write_dated_spine
+from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
-from tondo.features.offline.upkeep import Verdict
+from tondo.features.offline.upkeep import RetentionPlan
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
@@ -30,7 +30,7 @@ class HastyLake(MemoryLake):
         for table in self.tables():
             latest = self.append(table, super().scan(table).slice(0, 1))
             gone = {snapshot.id for snapshot in self.history(table).snapshots} - {latest}
-            self.retain(table, Verdict(gone=frozenset(gone)), 0)
+            self.retain(table, RetentionPlan(gone=frozenset(gone)), 0)
         return found
 
 
@@ -52,7 +52,7 @@ def test_statistics_are_of_one_snapshot() -> None:
 
 def test_a_dated_spine_is_of_one_moment(tmp_path: Path) -> None:
     """The second table is read as it was when the first one was."""
-    out = write_dated_spine(plan(*VIEWS), lake(), Dates(0, 10), tmp_path / "spine.parquet")
+    out = write_dated_spine(plan(*VIEWS), lake(), DateRange(0, 10), tmp_path / "spine.parquet")
     assert pq.read_table(out).num_rows == 3
 
 

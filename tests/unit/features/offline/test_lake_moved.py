@@ -19,10 +19,10 @@ from tests.support.paths import ROOT
 from tondo.features.durations import DAY
 from tondo.features.errors import DamagedData
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.iceberg.files import KnownFiles
+from tondo.features.offline.iceberg.files import ReferencedFiles
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_place import former_places
-from tondo.features.offline.upkeep import Retention, judge
+from tondo.features.offline.lake_place import previous_locations
+from tondo.features.offline.upkeep import Retention, plan_retention
 from tondo.features.testing import ManualClock
 
 NOW = 20_000 * DAY
@@ -45,7 +45,9 @@ def filled(root: Path) -> IcebergLake:
     lake.append(PLAIN.name, pa.table({"n": [1]}))
     lake.compact(KEYED.name)
     lake.erase(KEYED.name, ["n"], lambda found: pc.equal(found["n"], 10))
-    lake.retain(KEYED.name, judge(lake.history(KEYED.name), Retention(DAY, DAY), (), NOW), 0)
+    lake.retain(
+        KEYED.name, plan_retention(lake.history(KEYED.name), Retention(DAY, DAY), (), NOW), 0
+    )
     return lake
 
 
@@ -71,7 +73,7 @@ def check_files(lake: IcebergLake) -> None:
     """What the tables know is what lies here, as long as it says."""
     for name in lake.tables():
         table = lake._table(name)
-        known = KnownFiles(table.io)(table)
+        known = ReferencedFiles(table.io)(table)
         folder = lake.root.joinpath(*name.split("."))
         assert known == {f"file://{path}" for path in folder.rglob("*") if path.is_file()}
         for snapshot in table.snapshots():
@@ -87,10 +89,10 @@ def test_a_renamed_lake_is_whole(tmp_path: Path) -> None:
     lake = IcebergLake(tmp_path / "new", ManualClock(NOW + 3 * DAY))
     assert told(lake) == before
     check_files(lake)
-    assert former_places(lake.place) == set()
+    assert previous_locations(lake.place) == set()
     lake.append(KEYED.name, rows(30), digest="d30")
     lake.compact(KEYED.name)
-    verdict = judge(lake.history(KEYED.name), Retention(DAY, DAY), (), NOW + 3 * DAY)
+    verdict = plan_retention(lake.history(KEYED.name), Retention(DAY, DAY), (), NOW + 3 * DAY)
     assert lake.retain(KEYED.name, verdict, NOW).snapshots
     assert lake.erase(KEYED.name, ["n"], lambda found: pc.equal(found["n"], 20)).rows
     assert sorted(lake.scan(KEYED.name)["n"].to_pylist()) == [0, 1, 2, 11, 12, 21, 22, 30, 31, 32]

@@ -20,7 +20,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureService
 from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.features.language.expressions import col
-from tondo.features.offline.exchange import read_place, write_parts, write_split
+from tondo.features.offline.exchange import read_partition, write_parts, write_split
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.reading.format import Format
@@ -220,7 +220,9 @@ def test_an_exchange_brings_every_row_to_its_place(tmp_path: Path) -> None:
     """Rows keep their order within a place, and no place is forgotten."""
     place = np.array([2, 0, 2, 2, 0])
     assert write_split(tmp_path / "x.arrow", spine(5), place, 4) == [2, 0, 3, 0]
-    found = [read_place([tmp_path / "x.arrow"], n).column("label").to_pylist() for n in range(4)]
+    found = [
+        read_partition([tmp_path / "x.arrow"], n).column("label").to_pylist() for n in range(4)
+    ]
     assert found == [[1, 4], [], [0, 2, 3], []]
 
 
@@ -228,4 +230,4 @@ def test_parts_are_read_one_by_one(tmp_path: Path) -> None:
     """Each part is one place of the file, chunked tables and empty ones included."""
     tables = [pa.concat_tables([spine(1), spine(2)]), spine(0), spine(4)]
     assert write_parts(tmp_path / "p.arrow", tables) == [3, 0, 4]
-    assert [read_place([tmp_path / "p.arrow"], n).num_rows for n in range(3)] == [3, 0, 4]
+    assert [read_partition([tmp_path / "p.arrow"], n).num_rows for n in range(3)] == [3, 0, 4]

@@ -36,7 +36,7 @@ from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import (
     BINS,
     ViewStatistics,
-    sampled,
+    sample_events,
     statistics_of,
     view_statistics,
 )
@@ -102,7 +102,9 @@ def test_a_sample_is_of_one_size_fair_and_repeatable(lake: Lake) -> None:
     again: list[ViewStatistics] = [view_statistics(PLAN, lake, NOW, rows=600) for _ in range(2)]
     assert again[0] == again[1]
     assert again[0].rows == 600
-    times = sampled(VIEW, lake, _snapshot(lake), NOW, (None, None), 600, seed=1).column("__at")
+    times = sample_events(VIEW, lake, _snapshot(lake), NOW, (None, None), 600, seed=1).column(
+        "__at"
+    )
     thirds, _ = np.histogram(times.cast(pa.int64()).to_numpy(), 3, (0, EVENTS * MINUTE))
     assert all(150 < third < 250 for third in thirds)
 

@@ -16,15 +16,17 @@ import pytest
 from tests.support.paths import ROOT
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.iceberg.files import KnownFiles
+from tondo.features.offline.iceberg.files import ReferencedFiles
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.upkeep import Retention, Rules, judge, keep
+from tondo.features.offline.upkeep import Retention, RetentionRules, maintain_table, plan_retention
 from tondo.features.testing import ManualClock
 
 TABLE = TableSpec(
     "lake.t", pa.schema([("key", pa.string()), ("n", pa.int64())]), "key", 2, ("key", "n")
 )
-RULES = Rules(Retention(snapshots=DAY, days=DAY), unfinished=DAY, event_time="n", rows=9_000 * DAY)
+RULES = RetentionRules(
+    Retention(snapshots=DAY, days=DAY), unfinished=DAY, event_time="n", rows=9_000 * DAY
+)
 START = 20_000 * DAY
 COUNT = 6
 
@@ -47,7 +49,7 @@ def kept(folder: Path, fatal: str, now: int) -> None:
             os.kill(os.getpid(), signal.SIGKILL)
 
     lake = IcebergLake(folder, ManualClock(START + 3 * DAY))
-    assert not keep(lake, TABLE.name, RULES, (), now, told).busy
+    assert not maintain_table(lake, TABLE.name, RULES, (), now, told).busy
 
 
 def files(folder: Path) -> set[Path]:
@@ -72,7 +74,7 @@ def test_upkeep_that_is_killed(tmp_path: Path, step: str) -> None:
     assert len(lake.history(TABLE.name).snapshots) == 1
     assert len(lake.files(TABLE.name)) == 2
     table = lake._table(TABLE.name)
-    assert {f"file://{path}" for path in files(tmp_path)} == KnownFiles(table.io)(table)
+    assert {f"file://{path}" for path in files(tmp_path)} == ReferencedFiles(table.io)(table)
 
 
 def test_what_is_erased_later_left_no_trace(tmp_path: Path) -> None:
@@ -84,7 +86,7 @@ def test_what_is_erased_later_left_no_trace(tmp_path: Path) -> None:
     lake.compact(TABLE.name)
     lake.replace(TABLE.name, [Condition("n", "==", START + 500)], [])
     now = START + 3 * DAY
-    verdict = judge(lake.history(TABLE.name), RULES.retention, (), now)
+    verdict = plan_retention(lake.history(TABLE.name), RULES.retention, (), now)
     assert lake.retain(TABLE.name, verdict, now).snapshots
     assert lake.erase(TABLE.name, ["key"], lambda rows: pc.equal(rows["key"], key)).rows == 3
     assert lake.describe(TABLE.name).rows == 2 * COUNT + 4

@@ -18,7 +18,7 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.online import Position
-from tondo.features.online.cache import CellCache, Entry
+from tondo.features.online.cache import CachedEntity, CellCache
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
@@ -45,7 +45,7 @@ def test_what_is_kept_of_an_entry_holds_in_both_directions(world: World) -> None
     assert len(world.store.asked) == 1 + 15 + 15 + 8 + 5
 
 
-def test_the_cache_lives_by_the_clock(world: World) -> None:
+def test_cache_expires_by_clock_time(world: World) -> None:
     """Until its life, less at most a tenth, is over; the window slides all the same."""
     reader = world.reader(cache_us=LIFE)
     world.ask(reader)
@@ -58,7 +58,7 @@ def test_the_cache_lives_by_the_clock(world: World) -> None:
     assert len(world.store.asked) == 2
 
 
-def test_the_cache_lives_by_the_question_on_replay(world: World) -> None:
+def test_cache_expires_by_query_time_on_replay(world: World) -> None:
     """The clock on the wall says nothing about replayed questions, in either direction."""
     reader = world.reader(cache_us=LIFE, clock="replay")
     world.ask(reader, at=CUT + HOUR)
@@ -71,7 +71,7 @@ def test_the_cache_lives_by_the_question_on_replay(world: World) -> None:
     assert len(world.store.asked) == 3
 
 
-def test_a_clock_that_goes_back_does_not_lengthen_a_life(world: World) -> None:
+def test_clock_going_back_does_not_extend_the_ttl(world: World) -> None:
     """What was read in what is now the future is read again."""
     reader = world.reader(cache_us=LIFE)
     world.ask(reader)
@@ -80,11 +80,11 @@ def test_a_clock_that_goes_back_does_not_lengthen_a_life(world: World) -> None:
     assert len(world.store.asked) == 2
 
 
-def entry(fetched: int, *, found: bool = True, version: int = 1, cut: int = 0) -> Entry:
+def entry(fetched: int, *, found: bool = True, version: int = 1, cut: int = 0) -> CachedEntity:
     """An entry of the cache."""
     opened = cells([("a", 1.0, 5)]) if found else []
     made = tuple(OpenCell(ViewAlgebra(VIEW).slots, blob) for _, blob in opened)
-    return Entry(made, Position(version, cut), -1, 0, fetched)
+    return CachedEntity(made, Position(version, cut), -1, 0, fetched)
 
 
 def lives(cache: CellCache, key: bytes, fetched: int, most: int) -> int:
@@ -104,7 +104,7 @@ def cache_of(*views: int, life: int = LIFE, capacity: int = 1_000) -> CellCache:
     return cache
 
 
-def test_entries_that_came_together_do_not_end_together() -> None:
+def test_expiry_is_jittered() -> None:
     """Lives differ by at most a tenth, and not two in a hundred are alike."""
     cache = cache_of()
     keys = [b"%d" % i for i in range(300)]
@@ -156,7 +156,7 @@ def test_the_cache_never_serves_across_versions() -> None:
     assert cache.fresh((0, b"a"), 1, 50) is not None
 
 
-def test_a_flip_is_seen_when_the_life_is_over(world: World) -> None:
+def test_new_version_is_seen_after_the_ttl(world: World) -> None:
     """A cached cell is of one version and says so; the next read is of the new one, whole."""
     reader = world.reader(cache_us=LIFE)
     world.ask(reader)
@@ -168,7 +168,7 @@ def test_a_flip_is_seen_when_the_life_is_over(world: World) -> None:
     assert (served.positions["spent"].version, served.values[2]) == (2, 9.0)
 
 
-def test_a_question_from_before_the_cut_reads_the_version_before(world: World) -> None:
+def test_query_before_the_cut_reads_the_previous_version(world: World) -> None:
     """On replay; and before the first cut nothing is known, from a cached cell neither."""
     world.publish(Version(view_id(VIEW), 2, CUT + HOUR, 1), [("a", 9.0, CUT)])
     reader = world.reader(cache_us=LIFE, clock="replay")
@@ -232,7 +232,7 @@ def test_without_a_staleness_a_silent_store_is_bridged_for_an_hour(
     assert "error" not in world.ask(reader).states
 
 
-def test_the_parts_of_an_answer_are_its_own(world: World) -> None:
+def test_results_do_not_share_mutable_state(world: World) -> None:
     """Whoever changes an answer changes no other, cached or not."""
     reader = world.reader(cache_us=LIFE)
     one = world.ask(reader)

@@ -14,7 +14,7 @@ from cassandra import ConsistencyLevel, DriverException, InvalidRequest, ReadFai
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra import CassandraOptions, Database
 from tondo.features.online.cassandra.connection import Statement
-from tondo.features.online.cassandra.ledger import Ledger, Part
+from tondo.features.online.cassandra.ledger import Ledger, VersionPart
 from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.schema import create_schema
 from tondo.features.system.clock import SystemClock
@@ -71,11 +71,11 @@ class Session:
 def database(session: Session) -> Database:
     """A database whose driver is the session of the test."""
     made = Database(CassandraOptions(("10.0.0.1",), "here", deadline_s=DEADLINE_S))
-    made._opened = session
+    made._session = session
     return made
 
 
-def test_what_a_starting_node_refuses_is_asked_again() -> None:
+def test_statement_rejected_by_a_starting_node_is_retried() -> None:
     """Whether a node with copies refuses it, or the one that was asked, beside others that fail."""
     errors = [
         refused(ReadFailure, LACKS_TABLES),
@@ -126,7 +126,7 @@ def test_tables_are_created_only_while_all_nodes_agree(agreed: bool) -> None:
     "error",
     [refused(ReadFailure, TOO_MANY_TOMBSTONES), InvalidRequest("Mutation of 20MB is too large")],
 )
-def test_what_would_fail_again_is_not_repeated(error: Exception) -> None:
+def test_permanent_errors_are_not_retried(error: Exception) -> None:
     """Other failures are told at once."""
     session = Session(deque([error]))
     with pytest.raises(Unavailable, match="request failed"):
@@ -138,7 +138,7 @@ def test_a_transaction_that_was_applied_and_refused_counts_once() -> None:
     """Some nodes took it and others did not know the table: the change is there, one time."""
     session = Session(error_after_change=refused(WriteFailure, LACKS_TABLES))
     ledgers = Ledgers(database(session), SystemClock(), life_us=0)
-    tail = Part(1, "tail", 7)
+    tail = VersionPart(1, "tail", 7)
 
     def change(ledger: Ledger) -> Ledger:
         return ledger.with_new_tail(tail)
@@ -147,6 +147,6 @@ def test_a_transaction_that_was_applied_and_refused_counts_once() -> None:
     assert session.number == 1
     assert ledgers.now("view").building == (tail,)
     session.error_after_change = refused(WriteFailure, LACKS_TABLES)
-    ledgers.change("view", lambda ledger: ledger.with_new_tail(Part(2, "next", 8)))
+    ledgers.change("view", lambda ledger: ledger.with_new_tail(VersionPart(2, "next", 8)))
     assert session.number == 2
     assert [part.number for part in ledgers.now("view").building] == [1, 2]

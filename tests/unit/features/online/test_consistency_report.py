@@ -26,7 +26,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET, PARTITION
-from tondo.features.online.consistency import AT, ConsistencyReport, Logged, check_consistency
+from tondo.features.online.consistency import AT, ConsistencyReport, LoggedRows, check_consistency
 from tondo.features.online.served import NOWHERE, Position
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}
@@ -65,7 +65,7 @@ Served = tuple[str | None, int, Position, int, float | None, float | None, float
 """A row as it was served: key, time, position, and the values n, sum, last, age."""
 
 
-def served(*rows: tuple[Any, ...]) -> Logged:
+def served(*rows: tuple[Any, ...]) -> LoggedRows:
     """Rows as they were served."""
     time = pa.timestamp("us", tz="UTC")
     spine = pa.table({"k": pa.array([r[0] for r in rows], pa.string()),
@@ -76,10 +76,12 @@ def served(*rows: tuple[Any, ...]) -> Logged:
         for i, (name, kind) in enumerate(kinds.items())
     }
     checked = {name: np.ones(len(rows), dtype=bool) for name in values}
-    return Logged(spine, values, {"v": [r[2] for r in rows]}, checked)
+    return LoggedRows(spine, values, {"v": [r[2] for r in rows]}, checked)
 
 
-def check(table: pa.Table, logged: Logged, made: ServicePlan | None = None) -> ConsistencyReport:
+def check(
+    table: pa.Table, logged: LoggedRows, made: ServicePlan | None = None
+) -> ConsistencyReport:
     """The report."""
     return check_consistency(made or plan(), {"src": table}, logged)
 

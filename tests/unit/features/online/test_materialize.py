@@ -14,7 +14,7 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.view_test import events_table
 from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import Materialized, materialize
+from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
 from tondo.features.values.keys import key_bytes
@@ -38,7 +38,7 @@ def test_versions_count_from_one_and_two_stay() -> None:
     lake, store = lake_of(event("a", 1.0, 10)), MemoryStore()
     snapshot = lake.describe(SOURCE.table).snapshot or 0
     first = bring(lake, store, 100)
-    assert first == Materialized(Version(NAME, 1, 100, 2, snapshot), 1)
+    assert first == MaterializeOutcome(Version(NAME, 1, 100, 2, snapshot), 1)
     second, third = (bring(lake, store, cut).version for cut in (200, 300))
     assert store.versions(NAME) == (third, second)
     store.publish(second)
@@ -69,7 +69,7 @@ def test_an_empty_table_makes_an_empty_version() -> None:
     """Before the first event everybody is absent, which is known."""
     store = MemoryStore()
     done = bring(lake_of(), store, 100)
-    assert done == Materialized(Version(NAME, 1, 100, 2, 0), 0)
+    assert done == MaterializeOutcome(Version(NAME, 1, 100, 2, 0), 0)
     assert values(store, "a", 100)["n"] == (0, "absent")
     (found,) = store.read([(NAME, b"?")], 100)
     assert found.positions == (Head(0, None, 100),) * 2
@@ -134,7 +134,7 @@ def test_a_failure_before_the_flip_changes_nothing() -> None:
     assert found.heads == (None, None)
 
 
-def test_progress_is_told_along_the_way() -> None:
+def test_progress_is_reported() -> None:
     """In events of all that there are."""
     told: list[tuple[str, int, int]] = []
     events = [event(f"{i % 7}", 1.0, i) for i in range(25_000)]

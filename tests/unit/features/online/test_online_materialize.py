@@ -25,7 +25,7 @@ def streamed(lake: MemoryLake, *events: dict[str, Any]) -> None:
     lake.append(SOURCE.table, rows.append_column(OFFSET, pa.array(places, pa.int64())))
 
 
-def test_the_one_that_lost_is_told_why() -> None:
+def test_concurrent_materialization_raises_conflict() -> None:
     """Another machine took the same number and wrote its tail: that one stays, whole."""
     lake, store = lake_of(event("a", 1.0, 10)), MemoryStore()
 

@@ -38,7 +38,7 @@ class Outage(World):
                         strict=True))  # fmt: skip
 
 
-def test_a_snapshot_is_told_as_of_its_time() -> None:
+def test_snapshot_values_are_as_of_the_snapshot_time() -> None:
     """Two hours later a window of one hour is what it was then, not empty; and that is told."""
     world = Outage()
     reader = world.with_snapshot()

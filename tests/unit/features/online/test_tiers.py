@@ -20,14 +20,14 @@ from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Found, Head, Version
+from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.online.tiers import Breaker, CachedReads, GuardedReads, MemoryTier
 from tondo.features.online.tiers.cached import (
-    Flights,
+    SingleFlight,
     _landed,
-    name_of,
-    pack_found,
-    unpack_found,
+    cache_key,
+    pack_result,
+    unpack_result,
 )
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import Deadline, set_deadline
@@ -52,7 +52,7 @@ class Cached:
         """One that waits for its trials."""
         return Breaker(self.clock, failures=failures, beside=lambda work: work())
 
-    def one(self, key: bytes = b"a") -> Found | None:
+    def one(self, key: bytes = b"a") -> EntityCells | None:
         """What is known of one entity now."""
         (found,) = self.reads.read([(VIEW, key)], self.clock.now())
         return found
@@ -85,7 +85,7 @@ def test_a_cell_lives_for_its_time_and_not_longer(cached: Cached) -> None:
 
 
 @pytest.mark.parametrize("clock", ["wall", "replay"])
-def test_lives_in_several_caches_do_not_add_up(clock: str) -> None:
+def test_ttls_of_stacked_caches_do_not_add_up(clock: str) -> None:
     """What a replica got from the shared cache it keeps for what is left of its five minutes.
 
     A replay of these minutes finds the same, however long it takes. Each answer is counted.
@@ -117,7 +117,7 @@ def test_lives_in_several_caches_do_not_add_up(clock: str) -> None:
     assert counts == {"store": 2, "L1": 2, "L2": 2, "none": 1}
 
 
-def test_a_flip_that_is_met_on_the_way_is_read_as_one(cached: Cached) -> None:
+def test_version_change_during_a_read_returns_one_version(cached: Cached) -> None:
     """Who finds that one entity has a new version reads the others of the view anew, too."""
     cached.one()
     cached.store.write_tail(NEXT, [(b"a", b"tail 2"), (b"b", b"tail 2")])
@@ -126,7 +126,7 @@ def test_a_flip_that_is_met_on_the_way_is_read_as_one(cached: Cached) -> None:
     assert [each and each.tail for each in found] == [b"tail 2"] * 2
 
 
-def test_a_silent_cache_is_gone_round(cached: Cached) -> None:
+def test_unavailable_cache_is_bypassed(cached: Cached) -> None:
     """It is asked once, then tried once a second beside the requests, and used when it is back."""
     cached.one()
     cached.tier.silent = True
@@ -160,14 +160,14 @@ def test_a_silent_store_hides_nothing_that_is_cached(cached: Cached) -> None:
 def test_damage_in_the_cache_is_a_miss(cached: Cached) -> None:
     """Bytes that are not what was kept are read from the store again."""
     cached.one()
-    name = name_of(FIRST, b"a")
+    name = cache_key(FIRST, b"a")
     (raw,) = cached.tier.get([name])
     assert raw is not None
     cached.tier.put([(name, raw[:-1] + bytes([raw[-1] ^ 1]), LIFE)])
     assert [cached.from_where() for _ in range(2)] == ["store", "L2"]
 
 
-def test_damage_in_the_store_is_told(cached: Cached) -> None:
+def test_store_corruption_is_reported(cached: Cached) -> None:
     """It is no silence: who asks can ask for the others alone."""
     cached.store.damaged = {b"a"}
     for _ in range(5):
@@ -196,22 +196,22 @@ heads = st.builds(
 
 
 @given(st.data(), st.integers(0, 3), blobs, st.binary(max_size=40), st.integers(0, 2**60))
-def test_what_is_kept_comes_back(
+def test_cached_results_round_trip(
     data: st.DataObject, partitions: int, tail: bytes | None, key: bytes, fetched: int
 ) -> None:
     """Cells, positions and age, for the name that they were kept under and no other."""
     version = Version(VIEW, 1, 5, partitions)
     cells = tuple(data.draw(blobs) for _ in range(partitions))
-    found = Found(version, tail, cells, tuple(data.draw(heads) for _ in range(partitions)))
-    name = name_of(version, key)
-    raw = pack_found(name, found, fetched)
-    assert unpack_found(name, raw, version) == (found, fetched)
-    others = [name_of(version, key + b"x"), name_of(Version(VIEW, 1, 6, partitions), key)]
+    found = EntityCells(version, tail, cells, tuple(data.draw(heads) for _ in range(partitions)))
+    name = cache_key(version, key)
+    raw = pack_result(name, found, fetched)
+    assert unpack_result(name, raw, version) == (found, fetched)
+    others = [cache_key(version, key + b"x"), cache_key(Version(VIEW, 1, 6, partitions), key)]
     assert len({name, *others}) == 3
-    assert [unpack_found(other, raw, version) for other in others] == [None] * 2
+    assert [unpack_result(other, raw, version) for other in others] == [None] * 2
 
 
-def test_many_who_ask_at_once_are_answered_by_one_read() -> None:
+def test_concurrent_reads_share_one_fetch() -> None:
     """Ten thousand keys that four threads want at the same time are read once each."""
     clock, read = ManualClock(), list[tuple[str, bytes]]()
     store, ready = MemoryStore(), threading.Barrier(4)
@@ -222,7 +222,7 @@ def test_many_who_ask_at_once_are_answered_by_one_read() -> None:
     class Counted:
         versions = store.versions
 
-        def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+        def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
             read.extend(entities)
             return store.read(entities, at)
 
@@ -255,9 +255,9 @@ def waiters(monkeypatch: pytest.MonkeyPatch) -> threading.Semaphore:
     return count
 
 
-def test_who_waits_for_a_flight_shares_its_failure(waiters: threading.Semaphore) -> None:
+def test_waiters_get_the_error_of_a_failed_fetch(waiters: threading.Semaphore) -> None:
     """Nobody waits for ever, and the next one who asks tries again."""
-    flights: Flights[str, int] = Flights()
+    flights: SingleFlight[str, int] = SingleFlight()
     started, go = threading.Event(), threading.Event()
 
     def fails(keys: list[str]) -> dict[str, int]:
@@ -280,9 +280,9 @@ def test_who_waits_for_a_flight_shares_its_failure(waiters: threading.Semaphore)
     assert flights.get(["a", "a"], lambda keys: dict.fromkeys(keys, 1)) == {"a": 1}
 
 
-def test_what_another_did_not_find_is_fetched_after_all(waiters: threading.Semaphore) -> None:
+def test_waiter_refetches_a_missing_result(waiters: threading.Semaphore) -> None:
     """He may have had less time than who waits for him."""
-    flights: Flights[str, int] = Flights()
+    flights: SingleFlight[str, int] = SingleFlight()
     started, go = threading.Event(), threading.Event()
 
     def finds_nothing(keys: list[str]) -> dict[str, int | None]:
@@ -300,9 +300,9 @@ def test_what_another_did_not_find_is_fetched_after_all(waiters: threading.Semap
         assert second.result(timeout=60) == {"a": 1, "b": 1}
 
 
-def test_nobody_waits_for_another_beyond_his_own_time() -> None:
+def test_waiter_respects_its_own_deadline() -> None:
     """Who is in a hurry looks for himself with what is left of his time."""
-    flights: Flights[str, int] = Flights()
+    flights: SingleFlight[str, int] = SingleFlight()
     started, go, clock = threading.Event(), threading.Event(), SystemClock()
 
     def waits(keys: list[str]) -> dict[str, int]:

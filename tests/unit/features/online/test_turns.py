@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
-from tondo.features.online.cassandra.turns import Turns
+from tondo.features.online.cassandra.turns import EarlyRefresh
 
 
-def test_one_reads_again_while_the_others_still_believe() -> None:
+def test_only_one_reader_refreshes_early() -> None:
     """In the last quarter of its life something is due once, for whoever asks first."""
-    turns = Turns(1_000)
+    turns = EarlyRefresh(1_000)
     assert not turns.is_due("a", 500, 1_249)
     with ThreadPoolExecutor(8) as threads:
         found = list(threads.map(lambda now: turns.is_due("a", 500, now), range(1_250, 1_450)))
@@ -18,8 +18,8 @@ def test_one_reads_again_while_the_others_still_believe() -> None:
     assert turns.is_due("a", 1_300, 2_100), "what was read again is due again"
 
 
-def test_what_is_too_old_is_due_for_everybody() -> None:
+def test_expired_value_is_due_for_every_reader() -> None:
     """Nobody believes it longer because another one has not answered, nor if time went back."""
-    turns = Turns(1_000)
+    turns = EarlyRefresh(1_000)
     assert turns.is_due("a", 0, 900)
     assert all(turns.is_due("a", 0, now) for now in (1_000, 1_001, 5_000, -1))

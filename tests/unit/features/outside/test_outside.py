@@ -33,7 +33,7 @@ from tests.support.features.outside_tables import (
     warehouse,
 )
 from tondo.features import Delta, Iceberg, Parquet, Query, days, hours
-from tondo.features.algebra.view import counting
+from tondo.features.algebra.view import valid_events
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import (
     BadInput,
@@ -45,7 +45,7 @@ from tondo.features.errors import (
 )
 from tondo.features.language.expressions import micros
 from tondo.features.offline import join as joining
-from tondo.features.offline.dated_spine import Dates, write_dated_spine
+from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import (
@@ -58,10 +58,10 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.training_set import build_training_set, rebuild
-from tondo.features.online.materialize import events_of_entity, pieces_before
+from tondo.features.online.materialize import entity_events, pieces_before
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.outside.places import Outside
-from tondo.features.outside.table import open_outside
+from tondo.features.outside.table import open_external
 from tondo.features.system.clock import SystemClock
 
 NOW, TIME = datetime(2026, 6, 1, tzinfo=UTC), pa.timestamp("us", "UTC")
@@ -84,7 +84,7 @@ def at(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory)
 
 def test_nulls_are_counted(at: Outside) -> None:
     """Statistics and SQL give the same numbers as the rows themselves."""
-    table, columns = open_outside(source(at)), {"card": "Card", "paid_at": "paid_at"}
+    table, columns = open_external(source(at)), {"card": "Card", "paid_at": "paid_at"}
     counts = table.null_counts(table.latest(), [*columns, "known_at"])
     assert counts.rows == ROWS
     assert +counts.nulls == {name: payments()[there].null_count for name, there in columns.items()}
@@ -123,11 +123,11 @@ def test_the_rest_is_the_same_too(at: Outside, rows: Path, tmp_path: Path) -> No
     for own in (source(), source(at)):
         view = views(own)[0]
         snapshot = read_snapshots(plan(view), lake)[own.table]
-        events = counting(pa.concat_tables(pieces_before(view, lake, snapshot, MIDDLE)), own)
+        events = valid_events(pa.concat_tables(pieces_before(view, lake, snapshot, MIDDLE)), own)
         key = [events.column(name)[0].as_py() for name in view.entity.keys]
-        mine = events_of_entity(view, lake, snapshot, MIDDLE, key).num_rows
+        mine = entity_events(view, lake, snapshot, MIDDLE, key).num_rows
         assert mine == events.column(view.entity.keys[0]).to_pylist().count(key[0]) > 0
-        write_dated_spine(plan(view), lake, Dates(MIDDLE, MIDDLE + days(1)), dates)
+        write_dated_spine(plan(view), lake, DateRange(MIDDLE, MIDDLE + days(1)), dates)
         statistics = view_statistics(plan(view), lake, SystemClock().now()).features
         # The mean of a sample depends on its order in the last digit.
         rounded = [replace(each, mean=each.mean and round(each.mean, 9)) for each in statistics]
@@ -201,7 +201,10 @@ def test_a_time_whose_iceberg_snapshot_has_expired_is_refused(tmp_path: Path, ex
     at = KINDS["iceberg"](tmp_path, payments())
     for _ in range(2):
         grown(at, tmp_path / "warehouse")
-    table, events = warehouse(tmp_path / "warehouse").load_table(at.table), open_outside(source(at))
+    table, events = (
+        warehouse(tmp_path / "warehouse").load_table(at.table),
+        open_external(source(at)),
+    )
     history = table.history()
     assert events.as_of((history[0].timestamp_ms - 1) * 1_000) == 0
     table.maintenance.expire_snapshots().by_id(history[expired].snapshot_id).commit()
@@ -243,7 +246,7 @@ def test_a_table_is_stored_with_its_source(at: Outside) -> None:
 def test_what_cannot_match_is_not_read(kind: str, where: Condition, tmp_path: Path) -> None:
     """Files of other countries and other days may be broken: nobody looks at their rows."""
     at = KINDS[kind](tmp_path, payments())
-    events = open_outside(source(at))
+    events = open_external(source(at))
     latest = events.latest()
 
     def found() -> list[tuple[Any, ...]]:
@@ -285,16 +288,16 @@ def test_a_missing_or_changed_column_is_found(at: Outside) -> None:
         ({**SCHEMA, "items": str}, BadInput, "is int32, but the source declares str"),
     ):
         with pytest.raises(kind, match=said):
-            open_outside(source(at, schema=schema)).check()
+            open_external(source(at, schema=schema)).check()
 
 
 def test_a_source_without_a_schema_gets_a_suggestion(at: Outside) -> None:
     """One that can be pasted, in names that definitions use."""
     with pytest.raises(DefinitionError) as found:
-        open_outside(source(at, schema=None)).check()
+        open_external(source(at, schema=None)).check()
     suggested = found.value.hint.partition("\n")[2]
     types = eval(suggested.removeprefix("schema="), {"datetime": datetime})
-    open_outside(source(at, schema=types)).check()
+    open_external(source(at, schema=types)).check()
     assert types == SCHEMA
 
 
@@ -307,7 +310,7 @@ def test_names_may_be_in_backticks(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     where = [Condition("country", "==", "de")]
     found = []
     for at in (in_duckdb, in_mysql):
-        events = open_outside(source(at))
+        events = open_external(source(at))
         found.append(events.scan(events.latest(), [*SCHEMA], where))
     assert found[0].num_rows > 0
     assert found[0] == found[1]

@@ -11,7 +11,7 @@ from pyiceberg.catalog.sql import SqlCatalog
 
 from tondo.features import Parquet, Source
 from tondo.features.errors import BadInput
-from tondo.features.outside.table import open_outside
+from tondo.features.outside.table import open_external
 from tondo.features.preparing import read_table
 
 SCHEMA = {"k": str, "n": int, "at": datetime}
@@ -25,7 +25,7 @@ def rows(first):
 
 def external(folder, **options):
     """A folder that is read in place."""
-    return open_outside(Source("s", at=Parquet(folder), event_time="at", schema=SCHEMA, **options))
+    return open_external(Source("s", at=Parquet(folder), event_time="at", schema=SCHEMA, **options))
 
 
 def delta(folder, changes):

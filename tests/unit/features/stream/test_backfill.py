@@ -16,7 +16,7 @@ from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.upkeep import KeptLake
+from tondo.features.offline.upkeep import MaintainedLake
 from tondo.features.testing import ManualClock
 
 FIRST = datetime(2025, 1, 1, tzinfo=UTC)
@@ -27,7 +27,7 @@ CLOCK = ManualClock(START + 100 * DAY)
 
 
 @pytest.fixture(params=["memory", "iceberg"])
-def lake(request: pytest.FixtureRequest, tmp_path: Path) -> KeptLake:
+def lake(request: pytest.FixtureRequest, tmp_path: Path) -> MaintainedLake:
     """Each lake in turn, empty."""
     return MemoryLake() if request.param == "memory" else IcebergLake(tmp_path / "lake")
 
@@ -39,12 +39,12 @@ def month(folder: Path, name: str, litres: int, of: range) -> Path:
     return folder / name
 
 
-def litres(lake: KeptLake) -> list[int]:
+def litres(lake: MaintainedLake) -> list[int]:
     """What the table says of each day, in the order of the days."""
     return lake.scan(TAPS.table).sort_by("at")["litres"].to_pylist()
 
 
-def test_a_day_is_corrected_and_history_is_added(lake: KeptLake, tmp_path: Path) -> None:
+def test_a_day_is_corrected_and_history_is_added(lake: MaintainedLake, tmp_path: Path) -> None:
     """Once or twice, before or after: each day has the rows that came last for it."""
     ingest(lake, TAPS, [month(tmp_path, "may.parquet", 1, range(10, 20))], clock=CLOCK)
     day, right = (
@@ -62,7 +62,7 @@ def test_a_day_is_corrected_and_history_is_added(lake: KeptLake, tmp_path: Path)
     assert ingest(lake, TAPS, [right, older], clock=CLOCK).nothing_to_do
 
 
-def test_a_row_outside_the_range_changes_nothing(lake: KeptLake, tmp_path: Path) -> None:
+def test_a_row_outside_the_range_changes_nothing(lake: MaintainedLake, tmp_path: Path) -> None:
     """It would be beside the rows that it should replace."""
     ingest(lake, TAPS, [month(tmp_path, "may.parquet", 1, range(4))], clock=CLOCK)
     wrong = month(tmp_path, "wrong.parquet", 2, range(2, 4))

@@ -7,14 +7,19 @@ from typing import Any
 
 from tondo.features import Entity, FeatureView, Source, count
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.shares import shares
+from tondo.features.batch.shares import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.generation import Generation, Progress, is_retired, missing
+from tondo.features.stream.generation import (
+    Generation,
+    GenerationProgress,
+    is_retired,
+    versions_without_head,
+)
 from tondo.features.stream.ids import TailIds, id_digests
 from tondo.features.values.keys import key_bytes
 
@@ -33,7 +38,7 @@ def version(number: int, cut: int = CUT, snapshot: int = 0) -> Version:
 
 def retired(one: Version, *published: Version, was_published: bool = False) -> bool:
     """Whether its head may go."""
-    return is_retired(Progress(one, None, CUT, was_published), published)
+    return is_retired(GenerationProgress(one, None, CUT, was_published), published)
 
 
 def test_two_versions_are_read_and_one_may_be_in_the_making() -> None:
@@ -43,8 +48,8 @@ def test_two_versions_are_read_and_one_may_be_in_the_making() -> None:
     assert [retired(v, one, three, two) for v in (one, two, three)] == [False, True, False]
     assert not retired(three, two, one)
     assert not retired(one)
-    assert missing([three, two, one], {two}, 0) == [three]
-    assert missing([three, two, one], {two}, 1) == []
+    assert versions_without_head([three, two, one], {two}, 0) == [three]
+    assert versions_without_head([three, two, one], {two}, 1) == []
 
 
 def test_a_version_that_came_to_nothing_is_retired() -> None:
@@ -80,11 +85,11 @@ def test_a_head_forgets_what_no_window_reaches(tmp_path: Path) -> None:
     algebra = ViewAlgebra(VIEW)
     sizes = []
     with Checkpoint(tmp_path) as checkpoint:
-        generation = Generation(Progress(version(1), None, CUT), algebra, checkpoint)
+        generation = Generation(GenerationProgress(version(1), None, CUT), algebra, checkpoint)
         for start in range(CUT, CUT + 600_000, 30_000):
             rows = [{"id": None, "k": "a", "at": at, "known": at} for at in (start, start + 900)]
             events = events_table(SOURCE, rows)
-            generation.add(shares(algebra, events), events)
+            generation.add(tile_updates(algebra, events), events)
             cells, changes = generation.settled()
             checkpoint.save(start, changes)
             generation.saved()

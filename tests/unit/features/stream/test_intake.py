@@ -19,7 +19,7 @@ from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream import intake
-from tondo.features.stream.intake import ORIGIN, Appended, partitions_of
+from tondo.features.stream.intake import ORIGIN, AppendResult, partitions_of
 from tondo.features.testing import ManualClock
 
 SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="known",
@@ -27,7 +27,7 @@ SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="
                 schema={"k": str, "x": float, "at": "time", "known": "time"})  # fmt: skip
 
 
-def append_files(log: MemoryLog, files: Sequence[Path], folder: Path, **more: Any) -> Appended:
+def append_files(log: MemoryLog, files: Sequence[Path], folder: Path, **more: Any) -> AppendResult:
     """Opens the files and appends their rows."""
     _, opened, _ = open_rows(MemoryLake(), SOURCE, files)
     return intake.append_files(log, SOURCE, opened, folder, **more)

@@ -16,7 +16,7 @@ from tondo.features.offline.ingest import REASON
 from tondo.features.offline.lake import OFFSET
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
-from tondo.features.stream.attempts import TRIES
+from tondo.features.stream.attempts import MAX_CRASHES
 from tondo.features.stream.checkpoint import DATA, replace_checkpoint
 
 __all__ = ["bench"]
@@ -55,7 +55,7 @@ def test_however_many_kill(tmp_path_factory: pytest.TempPathFactory, which: list
             bench.append(
                 *({"id": str(i), "x": POISON if it else 1.0} for i, it in enumerate(which))
             )
-            assert deaths(bench) <= 1 + sum(which) * TRIES
+            assert deaths(bench) <= 1 + sum(which) * MAX_CRASHES
             assert bench.processor.stats()["quarantined"] == sum(which)
             assert bench.value() == which.count(False)
     finally:
@@ -66,11 +66,11 @@ def test_a_process_that_dies_for_other_reasons_costs_no_event(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever kills the worker again and again, while events are taken in one by one or not."""
-    monkeypatch.setattr(EntityState, "dump", deadly(Crash, limit=TRIES))
+    monkeypatch.setattr(EntityState, "dump", deadly(Crash, limit=MAX_CRASHES))
     bench.publish(FIRST)
     bench.processor.flush()
     bench.append(*({"id": str(i), "x": POISON if i == 3 else 1.0} for i in range(7)))
-    assert deaths(bench) == TRIES
+    assert deaths(bench) == MAX_CRASHES
     assert (bench.value(), bench.processor.stats()["quarantined"]) == (7, 0)
     for _ in range(2 * DEATHS):
         bench.append({"id": f"more {bench.log.end(0)}"})

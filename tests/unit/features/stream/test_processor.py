@@ -11,7 +11,7 @@ from tests.support.features.stream_processor import FIRST, NOW, OTHER, SOURCE, V
 from tests.support.features.stream_processor import bench as bench
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.view import Row, ViewAlgebra
+from tondo.features.algebra.view import EventRow, ViewAlgebra
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.ingest import REASON
 from tondo.features.offline.lake import OFFSET, source_table
@@ -99,7 +99,7 @@ def test_states_that_a_crash_left_are_not_counted_again(bench: Bench) -> None:
     bench.append({"id": "1"})
     bench.take_in()
     state = EntityState(ViewAlgebra(VIEW).slots)
-    state.add(Row(key_bytes(["a"]) or b"", (NOW, NOW, None), (1, 9.0)))
+    state.add(EventRow(key_bytes(["a"]) or b"", (NOW, NOW, None), (1, 9.0)))
     space = f"{view_id(VIEW)}/1.{NOW}.0"
     bench.checkpoint.save(1, {space: [(key_bytes(["a"]) or b"", state.dump())]})
     bench.processor.start_head(FIRST)

@@ -16,9 +16,9 @@ from hypothesis import strategies as st
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
 from tondo.features.errors import BadInput, Conflict, Unavailable
-from tondo.features.stream.intake import placed_rows
+from tondo.features.stream.intake import partition_log_rows
 from tondo.features.stream.push import MAX_EVENTS, SharedAppender, read_events, typed_events
-from tondo.features.stream.screen import OUTCOMES, Screen
+from tondo.features.stream.screen import OUTCOMES, EventClassifier
 from tondo.features.testing import ManualClock
 
 NOW = 1_700_000_000_000_000
@@ -118,9 +118,11 @@ def test_what_is_let_through_is_accepted(events: list[dict[str, Any]]) -> None:
     except BadInput:
         return
     log = MemoryLog(3, ManualClock(NOW))
-    for partition, placed in placed_rows(SOURCE, rows, 3).items():
+    for partition, placed in partition_log_rows(SOURCE, rows, 3).items():
         log.append(partition, placed)
-        block = Screen(SOURCE, partition, tolerance=DAY, quarantined={})(log.read(partition, 0, 9))
+        block = EventClassifier(SOURCE, partition, tolerance=DAY, quarantined={})(
+            log.read(partition, 0, 9)
+        )
         assert {OUTCOMES[place] for place in block.outcomes} <= {"accepted", "late"}
     assert sum(log.end(partition) for partition in range(3)) == len(events)
 

@@ -12,7 +12,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.offline.ingest import REASON
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.stream.log import NO_ROW, Event
-from tondo.features.stream.screen import OUTCOMES, Block, Screen
+from tondo.features.stream.screen import OUTCOMES, Block, EventClassifier
 
 NOW = 1_700_000_000_000_000
 SCHEMA = {"k": str, "x": float, "n": int, "b": bool, "at": "time", "known": "time"}
@@ -34,7 +34,7 @@ def screened(*rows: dict[str, Any], made: Source | None = None, **more: Any) -> 
     """The rows as events that were appended a µs after another."""
     events = [Event(7 + i, NOW + i, row) for i, row in enumerate(rows)]
     options: dict[str, Any] = {"tolerance": 500, "quarantined": {}} | more
-    return Screen(made or source(), 2, **options)(events)
+    return EventClassifier(made or source(), 2, **options)(events)
 
 
 def outcomes(block: Block) -> list[str]:
@@ -133,14 +133,14 @@ def test_a_quarantined_event_is_malformed() -> None:
 def test_a_source_that_cannot_be_streamed_is_refused() -> None:
     """Without a stream, or a column of its own for when an event became known."""
     with pytest.raises(DefinitionError, match="no stream"):
-        Screen(source(stream=None), 0, quarantined={})
+        EventClassifier(source(stream=None), 0, quarantined={})
     with pytest.raises(DefinitionError, match="became known"):
-        Screen(source(available_at="at"), 0, quarantined={})
+        EventClassifier(source(available_at="at"), 0, quarantined={})
 
 
 def test_an_erased_event_is_neither_accepted_nor_a_dead_letter() -> None:
     """It is counted as what it is, and has its place, whatever else would be said of it."""
     events = [Event(7, NOW, ROW), Event(8, NOW, NO_ROW), Event(9, NOW, NO_ROW)]
-    block = Screen(source(), 2, tolerance=500, quarantined={9: "bad"})(events)
+    block = EventClassifier(source(), 2, tolerance=500, quarantined={9: "bad"})(events)
     assert outcomes(block) == ["accepted", "erased", "erased"]
     assert (block.end, block.accepted.num_rows, block.letters("s").num_rows) == (10, 1, 0)

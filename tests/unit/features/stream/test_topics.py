@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.support.features.memory_topic import AT, CORRECTED, SOURCE, FailingLog, Pipeline
 from tondo.app.catalog.reads import addresses_read, is_within
-from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.features import DefinitionError, Entity, FeatureView, Source, col, count, days, last
 from tondo.features.errors import BadInput, Conflict, Unavailable
@@ -390,6 +390,6 @@ def test_a_wrong_address_is_refused(stream: str) -> None:
 
 def test_every_broker_is_an_address_that_may_be_refused() -> None:
     """Below operator only brokers in ``lake.outside`` can be named; the password goes to each."""
-    found = addresses_read(of_definition(SOURCE, ""))
+    found = addresses_read(resource_from_definition(SOURCE, ""))
     assert found == {"kafka://b1:9092/orders", "kafka://b2/orders"}
     assert [is_within(each, ["kafka://b1:9092"]) for each in sorted(found)] == [True, False]

@@ -24,7 +24,7 @@ import tondo.features as f
 from tondo.app.client.in_job import JobStore
 from tondo.features import TondoError
 from tondo.features.errors import is_transient
-from tondo.features.system.boundary import Unexpected, boundary, wrapped
+from tondo.features.system.boundary import Unexpected, boundary, wrap_error
 
 
 def _raised(function: Callable[..., Any], *arguments: Any) -> Exception:
@@ -50,7 +50,7 @@ def _raised(function: Callable[..., Any], *arguments: Any) -> Exception:
 def test_a_wrapped_error_keeps_its_class_and_cause(call: Any, kind: type[Exception]) -> None:
     """It also survives the trip to another process."""
     original = _raised(*call)
-    error = wrapped(original)
+    error = wrap_error(original)
     assert (error.__cause__, error.args) == (original, original.args)
     for copy in (error, pickle.loads(pickle.dumps(error))):
         assert isinstance(copy, Unexpected)
@@ -60,12 +60,12 @@ def test_a_wrapped_error_keeps_its_class_and_cause(call: Any, kind: type[Excepti
 
 def test_errors_of_the_operating_system_keep_their_fields(tmp_path: Path) -> None:
     """They are no bugs, so they are not called unexpected."""
-    error = wrapped(_raised(os.listdir, str(tmp_path / "none")))
+    error = wrap_error(_raised(os.listdir, str(tmp_path / "none")))
     assert isinstance(error, FileNotFoundError)
     assert not isinstance(error, Unexpected)
     assert (error.errno, error.filename) == (2, str(tmp_path / "none"))
     assert str(error).startswith(f"{tmp_path / 'none'}: No such file or directory\nHint: ")
-    assert is_transient(wrapped(TimeoutError()))
+    assert is_transient(wrap_error(TimeoutError()))
 
 
 def test_an_iterator_is_guarded_too() -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.support.features.online_world import Store
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
-from tondo.features.online.store import Found, Version
+from tondo.features.online.store import EntityCells, Version
 from tondo.features.online.tiers import GuardedReads, TimelyReads
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import Deadline, set_deadline
@@ -185,7 +185,7 @@ class Stuck(Store):
         super().__init__()
         self.go = threading.Event()
 
-    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
         """Waits."""
         assert self.go.wait(60)
         return super().read(entities, at)
@@ -217,7 +217,7 @@ def test_a_read_has_the_time_that_its_request_has() -> None:
 
     in_context(work)
     store.go.set()
-    assert reads.read([("v@1", b"a")], 0) == [Found()]
+    assert reads.read([("v@1", b"a")], 0) == [EntityCells()]
 
 
 def test_who_gives_up_in_time_is_asked_first() -> None:
@@ -247,7 +247,7 @@ class Steady(Store):
         super().__init__()
         self.clock = clock
 
-    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[EntityCells]:
         """As the memory store does, after a while."""
         self.clock.advance(200 * len(entities))
         return super().read(entities, at)
@@ -262,7 +262,7 @@ def test_a_large_request_says_nothing_about_a_store(is_timely: bool) -> None:
     reads = TimelyReads(store) if is_timely else GuardedReads(store, breaker)
     wanted = [("v@1", b"%d" % number) for number in range(10_000)]
     for _ in range(16):
-        assert reads.read(wanted, 0) == [Found()] * 10_000
+        assert reads.read(wanted, 0) == [EntityCells()] * 10_000
     assert breaker.is_clean
     assert [one for part in store.asked[: len(store.asked) // 16] for one in part] == wanted
     assert max(map(len, store.asked)) * 200 < 500 * MILLISECOND

@@ -10,7 +10,7 @@ import psutil
 
 from tests.support.app.installation import wait_until
 from tests.support.paths import ROOT
-from tondo.app.cluster.service.processes import lives
+from tondo.app.cluster.service.processes import is_process_alive
 from tondo.features.system.child_process import end_with_parent
 
 PARENT = """
@@ -34,7 +34,7 @@ def test_a_child_ends_with_a_killed_parent() -> None:
         finally:
             parent.kill()
     assert len(both) == 2
-    wait_until(lambda: not any(map(lives, both)), 60, "both end")
+    wait_until(lambda: not any(map(is_process_alive, both)), 60, "both end")
 
 
 def test_no_guard_stays_after_its_child() -> None:
