@@ -72,6 +72,7 @@ def _settings() -> Iterator[str]:
 
 def _python() -> Iterator[str]:
     methods = [name for name in dir(tondo.Store) if not name.startswith("_")]
+    methods = [name for name in methods if getattr(tondo.Store, name).__name__ == name]  # no alias
     for title, owner, names in (
         ("Store", tondo.Store, [name for name in methods if name != "with_stored_names"]),
         ("tondo.features", tondo.features, tondo.features.__all__),

@@ -136,11 +136,13 @@ class JobStore(Remote):
         deny_operator_command(self._submitter, "tondo down")
 
     def create_set(self, rows: Any, features: Any, **options: Any) -> TrainingSet:
-        """Joins rows into a stored training set, as ``make_set`` does, and opens it."""
+        """Joins rows into a stored training set, as ``create_training_set`` does, and opens it."""
         from tondo.app.data.service.retrieval import find_set
 
-        self._check_home("open a training set", "Use make_set(), or join() for the rows.")
-        id = self.make_set(rows, features, **options)["id"]
+        self._check_home(
+            "open a training set", "Use create_training_set(), or join() for the rows."
+        )
+        id = self.create_training_set(rows, features, **options)["id"]
         return find_set(_submitter_platform(self._submitter).home, id)
 
     def _code_to_send(self, model: str, project: Path | None) -> Path | None:

@@ -39,3 +39,9 @@ class Installation(
     StreamMethods,
 ):
     """An installation, local or remote. Methods return plain data, which notebooks display."""
+
+    # Earlier releases used these names. They keep working, but the manual does not list them.
+    ask_model = DeploymentMethods.predict_raw
+    home = DiagnosticMethods.overview
+    make_set = DataMethods.create_training_set
+    next = DiagnosticMethods.next_command

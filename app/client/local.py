@@ -92,18 +92,20 @@ class Store(Installation):
         features: str | Iterable[str],
         **options: Any,
     ) -> TrainingSet:
-        """Creates a stored training set with a point-in-time join and opens it.
+        """Calls ``create_training_set``, and opens the new set for reading.
 
         Find the set later with ``load_training_set`` or ``sets``.
 
         Args:
             rows: The spine, as an in-memory table or a file path.
             features: A feature service name, or references such as ``"view:feature"``.
-            **options: Passed to ``make_set``.
+            **options: Passed to ``create_training_set``.
         """
         from tondo.app.data.service.retrieval import find_set
 
-        return find_set(self._platform.home, self.make_set(rows, features, **options)["id"])
+        return find_set(
+            self._platform.home, self.create_training_set(rows, features, **options)["id"]
+        )
 
     # Shared
 

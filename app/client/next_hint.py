@@ -14,7 +14,7 @@ def show_next() -> None:
     if not sys.stderr.isatty():
         return
     try:
-        command = current_client().next()["command"]
+        command = current_client().next_command()["command"]
     except TondoError:  # the command itself is done, and this is only advice
         return
     if command:

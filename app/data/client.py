@@ -270,7 +270,7 @@ class DataMethods(OperationClient):
         """Returns a training set's inputs and location."""
         return as_result(self._do(join_operations.show_set, id=id))
 
-    def make_set(
+    def create_training_set(
         self,
         rows: Any,
         features: str | Iterable[str],

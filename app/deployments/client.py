@@ -84,9 +84,9 @@ class DeploymentMethods(OperationClient):
             explain: Whether to include where each feature value came from.
         """
         body = {"entities": json_row("entities", entities), "request": json_row("request", request)}
-        return self.ask_model(model, body, explain=explain)
+        return self.predict_raw(model, body, explain=explain)
 
-    def ask_model(
+    def predict_raw(
         self, model: str, body: Mapping[str, Any], *, explain: bool = False
     ) -> PredictionResponse:
         """Sends a raw request to a served model.

@@ -31,7 +31,7 @@ class DiagnosticMethods(OperationClient):
         """Returns each process's and deployment's desired and actual state, and why they differ."""
         return Listing(self._do(status_operations.status))
 
-    def home(self) -> PlatformOverview:
+    def overview(self) -> PlatformOverview:
         """Returns the platform overview: open issues, service levels, traffic and stream lag."""
         return as_result(self._do(overview_operations.home))
 
@@ -58,6 +58,6 @@ class DiagnosticMethods(OperationClient):
             self._do(status_operations.read_logs, request=request_id, since=length_text(since))
         )
 
-    def next(self) -> NextStep:
+    def next_command(self) -> NextStep:
         """Suggests the next step toward serving a model; ``command`` is empty if there is none."""
         return as_result(self._do(status_operations.next_step))

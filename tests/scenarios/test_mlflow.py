@@ -140,7 +140,7 @@ def test_a_script_runs_unchanged(team: Installation, flavour: str) -> None:
         question = {"entities": {"customer_id": "c1"}, "request": {"amount": 46.32, "items": 1}}
 
         def answer() -> Any:
-            return team.api.ask_model("returns", question)
+            return team.api.predict_raw("returns", question)
 
         wait_until(lambda: answer()["model"]["version"] == version, 60, "it is served")
         expected = float(done.stdout.split()[-1])

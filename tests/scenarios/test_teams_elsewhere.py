@@ -69,7 +69,7 @@ def test_two_teams_begin_with_the_same_template(platform: Installation, tmp_path
     assert [each["version"] for (each,) in served] == ["ann.returns:1", "bob.returns:1"]
     views = [team.api.describe("buying") for team in teams]
     assert views[0]["source"]["table"] != views[1]["source"]["table"]
-    answers = [team.api.ask_model("returns", BODY)["predictions"] for team in teams]
+    answers = [team.api.predict_raw("returns", BODY)["predictions"] for team in teams]
     assert answers[0] != answers[1]
     for team, others in zip(teams, ("bob", "ann"), strict=True):
         assert others not in team.tondo("get", "Deployment", "-o", "json")

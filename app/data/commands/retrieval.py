@@ -141,7 +141,7 @@ def create(
         for name, text in parse_pairs(share or [], "--share").items()
     }
     options = {"splits": periods, "shares": shares, **rows, **written}
-    result = current_client().make_set(options.pop("spine", None), features, **options)
+    result = current_client().create_training_set(options.pop("spine", None), features, **options)
     for text in result["remarks"]:
         note(text)
     show_one(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")

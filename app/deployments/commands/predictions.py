@@ -49,7 +49,7 @@ def predict(
         request = sample["request"]
     else:
         request = _parse_json(body)
-    response = installation.ask_model(model, request, explain=explain)
+    response = installation.predict_raw(model, request, explain=explain)
     show_one(response, output, lambda: as_json(response))
 
 

@@ -27,9 +27,9 @@ def top(
 
     from tondo.app.diagnostics.commands.top_page import render_overview, render_plain
 
-    before = escape_nested(current_client().home())
+    before = escape_nested(current_client().overview())
     time.sleep(_REFRESH_INTERVAL_S)  # rates and latencies are computed from two samples
-    now = escape_nested(current_client().home())
+    now = escape_nested(current_client().overview())
     if once or output is not Output.table or not sys.stdout.isatty():
         show_one(now, output, lambda: render_plain(before, now))
         return
@@ -42,5 +42,5 @@ def top(
     ):
         while True:
             time.sleep(_REFRESH_INTERVAL_S)
-            before, now = now, escape_nested(current_client().home())
+            before, now = now, escape_nested(current_client().overview())
             live.update(render_overview(before, now), refresh=True)

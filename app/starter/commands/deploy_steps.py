@@ -56,7 +56,7 @@ def deploy(
             say("tondo up")
             installation.up()
         installation = installation.with_stored_names()
-    for row in installation.home()["needed"]:
+    for row in installation.overview()["needed"]:
         if row["kind"] == "Platform":
             raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
     applied = installation.apply(project)

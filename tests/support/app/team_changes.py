@@ -127,7 +127,7 @@ def _data(target: Target) -> list[Change]:
         Change(
             join_operations.create_set,
             {"request": {"features": f"{view}:*", "rows": spine}},
-            lambda remote: remote.make_set(spine, f"{view}:*"),
+            lambda remote: remote.create_training_set(spine, f"{view}:*"),
             f"sets create --features {view}:* --spine {spine}",
         ),
         Change(

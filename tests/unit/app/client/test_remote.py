@@ -92,7 +92,7 @@ def test_a_project_is_applied_from_elsewhere(
     assert remote.search_models("team=risk") == store.search_models("team=risk") != []
     assert remote.lineage("shop.fraud:1") == store.lineage("shop.fraud:1")
     assert remote.slo("shop") == store.slo("shop") != []
-    assert remote.home()["deployments"] == store.home()["deployments"] != []
+    assert remote.overview()["deployments"] == store.overview()["deployments"] != []
     assert {row["actor"] for row in store.audit()} == {"key:me", ""}
 
 

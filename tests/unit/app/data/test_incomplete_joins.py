@@ -52,7 +52,7 @@ def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatc
     intact = [row for row, old, new in zip(SPINE, before, after, strict=True) if old == new]
     (remark,) = remarks(SPINE)
     assert f"v:n is incomplete in {len(SPINE) - len(intact)} rows" in remark
-    assert remark in store.make_set(SPINE, "v:n")["remarks"]
+    assert remark in store.create_training_set(SPINE, "v:n")["remarks"]
     assert "the label is incomplete" in str(remarks(SPINE, label="s:id", within="1d"))
     assert not remarks(intact)
     assert not remarks(SPINE, as_of=loaded_at)
@@ -68,7 +68,9 @@ def test_empty_overlapping_and_incomplete_splits_are_reported(store, seed):
     pick, times = random.Random(seed), {row["event_time"] for row in SPINE}
     periods = {name: sorted(pick.sample(TIMES, 2), reverse=name == "c") for name in "abc"}
     a, b, _ = ({at for at in times if start <= at < end} for start, end in periods.values())
-    text = " ".join(store.make_set(SPINE, "v:n", splits=periods)["remarks"]).replace(",", "")
+    text = " ".join(store.create_training_set(SPINE, "v:n", splits=periods)["remarks"]).replace(
+        ",", ""
+    )
     assert "'c' has no rows" in text
     assert re.findall(r"have (\d+) rows? in common", text) == [str(len(a & b))] * bool(a & b)
     assert f"omit {len(times - a - b)} of" in text
@@ -77,11 +79,13 @@ def test_empty_overlapping_and_incomplete_splits_are_reported(store, seed):
 def test_shares_are_percentages(store):
     """Fractions are refused if they add up to 1, and pointed out otherwise."""
     with pytest.raises(TondoError, match="Use fit=80, check=20"):
-        store.make_set(SPINE, "v:n", shares={"fit": 0.8, "check": 0.2})
+        store.create_training_set(SPINE, "v:n", shares={"fit": 0.8, "check": 0.2})
     with pytest.raises(TondoError, match="both a period and a share"):
-        store.make_set(SPINE, "v:n", shares={"fit": 80}, splits={"fit": (None, NOW)})
-    assert "add up to 0.8%" in str(store.make_set(SPINE, "v:n", shares={"fit": 0.8})["remarks"])
-    assert not store.make_set(SPINE, "v:n", shares={"fit": 100})["remarks"]
+        store.create_training_set(SPINE, "v:n", shares={"fit": 80}, splits={"fit": (None, NOW)})
+    assert "add up to 0.8%" in str(
+        store.create_training_set(SPINE, "v:n", shares={"fit": 0.8})["remarks"]
+    )
+    assert not store.create_training_set(SPINE, "v:n", shares={"fit": 100})["remarks"]
 
 
 def test_a_known_id_with_another_arrival_time_is_reported(store):

@@ -74,7 +74,7 @@ def test_errors_and_nan_are_reported_with_their_causes(store: Any, tmp_path: Pat
     assert "v:total in 1 of 3 rows. Cause: an integer beyond 64 bits" in overflow
     assert "NaN: v:mean in 1 of 3 rows" in nan
     assert "v:other compares text with 'N/A '" in spelling
-    assert [store.make_set(SPINE, "v:*")["remarks"] for _ in range(2)] == [remarks] * 2
+    assert [store.create_training_set(SPINE, "v:*")["remarks"] for _ in range(2)] == [remarks] * 2
     online = store.materialize("v")["remarks"]
     assert {r.replace("3 rows", "2 entities") for r in (cast, overflow)} <= set(online)
 
@@ -164,7 +164,7 @@ def test_a_plan_warns_only_about_a_bare_number(store: Any, tmp_path: Path) -> No
 def test_messages_use_the_terms_of_the_input(store: Any, tmp_path: Path) -> None:
     """Shares are percentages, and an unquoted NO is text."""
     with pytest.raises(BadInput, match="add up to 160%"):
-        store.make_set(SPINE, "v:total", shares={"a": 80, "b": 80})
+        store.create_training_set(SPINE, "v:total", shares={"a": 80, "b": 80})
     (tmp_path / "a.yaml").write_text(
         "apiVersion: tondo/v1\nkind: Schedule\nmetadata: {name: h}\n"
         'spec: {view: v, cron: "0 * * * *", timezone: NO}\n'

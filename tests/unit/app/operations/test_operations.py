@@ -27,7 +27,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "adapt": ("e",),
     "add_prompt": ("p", {"messages": []}),
     "aliases": ("f",),
-    "ask_model": ("m", {"entities": {}}),
+    "predict_raw": ("m", {"entities": {}}),
     "backfill": ("s", "2013-01-01"),
     "cancel_run": ("r",),
     "check": ("fraud",),
@@ -53,7 +53,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "ingest": ("payments", "p.csv"),
     "label": ("f:1",),
     "lineage": ("f:1",),
-    "make_set": ("r.csv", "fraud"),
+    "create_training_set": ("r.csv", "fraud"),
     "materialize": ("spending",),
     "model": ("f:1",),
     "predict": ("m", {"card": "a"}),
@@ -146,7 +146,8 @@ def test_each_operation_has_a_method_and_a_route(tondo: Tondo) -> None:
     recorder = Recorder()
     methods = {name for name, _ in inspect.getmembers(Installation) if not name.startswith("_")}
     for name in methods - OTHERS:
-        getattr(recorder, name)(*CALLS.get(name, ()))
+        method = getattr(recorder, name)
+        method(*CALLS.get(method.__name__, ()))  # an old name is an alias
     recorder.rollout("d", "pause", reason="x")
     assert recorder.asked == OPERATIONS.keys() - LOADING - SENDING - ANSWERING
     paths = build_app(open_platform()).openapi()["paths"]

@@ -76,7 +76,7 @@ def test_every_place_is_checked(tmp_path: Path, word: str) -> None:
     spine = [{"k": "a", "event_time": START + timedelta(9), "status": "paid"}]
     outs = [tmp_path / f"out.{suffix}" for suffix in ("csv", "arrow", "parquet")]
     results = [(store.write_join(spine, "v:*,r:*,w:*", out), 9) for out in outs]
-    results += [(store.make_set(spine, "v:*,r:*,w:*"), 9), (store.materialize("v"), 6)]
+    results += [(store.create_training_set(spine, "v:*,r:*,w:*"), 9), (store.materialize("v"), 6)]
     for result, count in results:
         text = " ".join(each for each in result.get("remarks", ()) if repr(word) in each)
         assert sum(f":x{n}" in text for n in range(10)) == count * (word == "payed")
