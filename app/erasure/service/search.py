@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import json
 import mmap
 import os
 import sqlite3
@@ -114,10 +115,10 @@ def _mask_path(path: Path, texts: Sequence[str]) -> tuple[str, str]:
 
 
 def _encodings(text: str) -> list[bytes]:
-    """Returns a string's possible encodings: UTF-8 and both JSON-escaped forms."""
+    """Returns a string's possible encodings: UTF-8, both JSON forms, and Python's escapes."""
     plain = text.encode()
     escaped = text.encode("ascii", "backslashreplace")
-    return [plain, orjson.dumps(text)[1:-1], escaped]
+    return [plain, orjson.dumps(text)[1:-1], json.dumps(text)[1:-1].encode(), escaped]
 
 
 def _match(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
