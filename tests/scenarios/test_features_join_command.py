@@ -329,7 +329,7 @@ MISTAKES = {
         "'one' is not int", "whole number", change="shop", value=["one"], suffix=".csv"
     ),
     "unknown output": Mistake("not a known file type", ".parquet", out="out.xlsx"),
-    "no folder": Mistake("folder not found", "Create it", out="nowhere/out.parquet"),
+    "no folder": Mistake("nowhere not found", "Create it", out="nowhere/out.parquet"),
     "lists in text": Mistake("CSV cannot hold", ".parquet", refs="recent:*", out="out.csv"),
     "nothing ingested": Mistake("lake.never", "features ingest", refs="unseen:*"),
 }  # fmt: skip

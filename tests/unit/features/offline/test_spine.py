@@ -199,7 +199,7 @@ def test_a_failing_output_leaves_the_old_one(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("name", "told"),
-    [("out.txt", "not a known file"), ("no/out.csv", "folder not found"), ("f.csv", "is a folder")],
+    [("out.txt", "not a known file"), ("no/out.csv", "/no not found"), ("f.csv", "is a folder")],
 )
 def test_an_impossible_output_is_refused_at_once(tmp_path: Path, name: str, told: str) -> None:
     """A wrong suffix, a missing folder or a folder is told before the work begins."""
