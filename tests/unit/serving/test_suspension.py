@@ -28,7 +28,7 @@ FAILURES = (ValueError("bad row"), MemoryError(), DeadlinePassed("too late"))
 def checks_at_once() -> Any:
     """Checks run in the caller's thread, so that their outcome is known when a call returns."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(suspension, "in_a_thread", lambda work: work())
+        patch.setattr(suspension, "run_in_thread", lambda work: work())
         yield
 
 

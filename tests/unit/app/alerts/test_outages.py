@@ -37,7 +37,7 @@ SOURCE = Source(
     schema={"k": str, "at": "time", "known": "time"},
 )  # fmt: skip
 SOURCES = streams_in([resource_from_definition(SOURCE)])
-STREAM = {"landings": "tondo:stream:landings:0: does not answer"}
+STREAM = {"landings": "tondo:stream:landings:0: is not responding"}
 
 
 def outage_alerts(stopped: ComponentProblems, sources: Any) -> list[Alert]:

@@ -23,13 +23,13 @@ from tests.support.loopback import on_port
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
-from tondo.app.api.tracking.recording import record_ended
+from tondo.app.api.tracking.recording import record_finished_run
 from tondo.app.api.tracking.server import open_server
 from tondo.app.installation.compose import open_platform
 
 platform = open_platform()
 server, refusals = open_server(platform.home.tracking), Refusals(platform)
-app = Tracking(server, platform, Callers(platform), refusals, partial(record_ended, platform))
+app = Tracking(server, platform, Callers(platform), refusals, partial(record_finished_run, platform))
 with on_port(app) as port:
     from mlflow import MlflowClient, MlflowException
 

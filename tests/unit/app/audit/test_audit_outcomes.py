@@ -26,11 +26,11 @@ from tondo.serving.errors import Forbidden
 
 BLOCKED = """
 import sys
-from tondo.app.installation.audit_log.record import current_work, on_record
+from tondo.app.installation.audit_log.record import current_work, audit_attempt
 from tondo.app.installation.compose import open_platform
 
 current_work.set(sys.argv[1])
-with on_record(open_platform(), "Source", "orders", "ingest"):
+with audit_attempt(open_platform(), "Source", "orders", "ingest"):
     print(flush=True)
     input()
 """

@@ -33,7 +33,7 @@ exec(sys.argv[2])
 TONDO = "from tondo.app.cli import run; sys.exit(run(sys.argv[3:]))"
 PARTS = """
 from tondo.actors.online import event_writer, feature_cache, prediction_writer, stream_worker
-from tondo.app.llm.service.ledger import redis_place
+from tondo.app.llm.service.ledger import redis_location
 from tondo.app.cluster.service import replica
 from tondo.app.cluster.service.loop import on_ray
 from tondo.app.diagnostics.service import status
@@ -42,7 +42,7 @@ from tondo.training import run
 
 platform = open_platform()
 assert platform.shared_cache() is None
-assert redis_place(platform.settings) is None
+assert redis_location(platform.settings) is None
 assert platform.store_reads() is not None
 """
 

@@ -87,8 +87,8 @@ def test_a_killed_run_is_not_at_work(tmp_path: Path) -> None:
     """Whatever ends the process, its mark goes with it."""
     program = f"""
 from pathlib import Path
-from tondo.app.runs.service.run_folder import at_work
-with at_work(Path({str(tmp_path)!r})):
+from tondo.app.runs.service.run_folder import hold_run_lock
+with hold_run_lock(Path({str(tmp_path)!r})):
     print("working", flush=True)
     input()
 """
