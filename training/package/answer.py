@@ -23,7 +23,7 @@ NAMED = ("classes", "values", "quantiles")
 EMBEDDING = "embedding"
 KINDS = (*SINGLE, *NAMED, EMBEDDING)
 _LOWEST, _HIGHEST = -1e-6, 1 + 1e-6
-"""The range of a probability, with room for rounding."""
+"""The valid probability range, with a tolerance for rounding."""
 _SUM_ERROR = 0.011
 """The tolerance for the sum of class probabilities, which allows rounding to two digits."""
 _MAX_LOOP_SIZE = 64
@@ -124,7 +124,7 @@ class Answer:
         return np.take(ordered, self._ranks(), axis=1)
 
     def source(self, scores: Floats, place: int) -> int:
-        """Returns the original index of the score that ``sort_quantiles`` moved to an index."""
+        """Maps an index in the sorted quantiles back to the model's output index."""
         if self.kind != "quantiles" or self.is_single:
             return place
         return int(np.argsort(scores, kind="stable")[self._ranks()[place]])
@@ -159,7 +159,7 @@ class Answer:
 
     @property
     def dtype(self) -> DType:
-        """The type of ``arrow`` in the feature language."""
+        """The prediction's type in the feature language."""
         return from_arrow(self.arrow)
 
     @property
@@ -185,8 +185,8 @@ class Answer:
         """Converts a prediction column back to an array of scores."""
         if self.is_single:
             return np.asarray(column, dtype=np.float64)
-        answers = column.combine_chunks()
-        numbers = answers.items if self.names else answers.flatten()
+        predictions = column.combine_chunks()
+        numbers = predictions.items if self.names else predictions.flatten()
         return np.asarray(numbers, dtype=np.float64).reshape(self.shape(len(column)))
 
     def columns(self, scores: Floats) -> dict[str, pa.Array]:
@@ -197,7 +197,7 @@ class Answer:
         return columns
 
     def series(self, scores: Floats) -> dict[str, Floats]:
-        """Returns the series to monitor for drift by name; a scalar output has the name "".
+        """Returns the named score series for drift monitoring. A scalar output is named "".
 
         An embedding is represented by its norm, since its components have no individual meaning.
         """
@@ -211,13 +211,13 @@ class Answer:
 PROBABILITY = Answer()
 
 
-def columns_of(answers: Sequence[Any], classes: Sequence[str | None]) -> dict[str, pa.Array]:
+def columns_of(predictions: Sequence[Any], classes: Sequence[str | None]) -> dict[str, pa.Array]:
     """Builds the same columns as ``Answer.columns`` from JSON predictions and their classes."""
-    kind = pa.list_(pa.float64()) if isinstance(answers[0], list) else pa.float64()
-    if isinstance(answers[0], dict):
-        kind = pa.map_(pa.string(), pa.float64())
-        answers = [list(answer.items()) for answer in answers]
-    columns = {PREDICTION: pa.array(answers, kind)}
+    dtype = pa.list_(pa.float64()) if isinstance(predictions[0], list) else pa.float64()
+    if isinstance(predictions[0], dict):
+        dtype = pa.map_(pa.string(), pa.float64())
+        predictions = [list(prediction.items()) for prediction in predictions]
+    columns = {PREDICTION: pa.array(predictions, dtype)}
     return {**columns, PREDICTED_CLASS: pa.array(classes, pa.string())} if classes else columns
 
 

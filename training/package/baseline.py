@@ -27,12 +27,12 @@ _MIN_BIN_SIZE = 20
 _MARGIN = 0.04
 """Each end of the range is extended by this fraction of its distance from the median."""
 _PRECISION = 1e-6
-"""Smaller relative differences are rounding errors, unless they distinguish integers."""
+"""The relative tolerance for rounding errors at the range limits."""
 _OUTLIERS, _GAP = 0.005, 2
 """The maximum outlier fraction at each end, and the minimum gap relative to the inlier range."""
 _MAX_CODES, _ROWS_PER_CODE = 256, 10
 _MAX_NEW_CODE_RATE = 0.05
-"""Numbers that keep taking new values during training are counts or amounts, not codes."""
+"""The maximum rate of new values for an integer column to count as categorical."""
 _MAX_FLOAT64 = float(np.finfo(np.float64).max)
 Limits = tuple[float, float]
 
@@ -126,27 +126,32 @@ def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     integers.
     """
     present = values[~np.isnan(values)]
-    codes, first_indexes, rows = np.unique(present, return_index=True, return_counts=True)
-    is_few = len(codes) <= min(_MAX_CODES, len(present) / _ROWS_PER_CODE)
-    if bins.limits is None or not is_few or not np.isfinite(codes).all() or (codes % 1).any():
+    codes, first_indexes, counts = np.unique(present, return_index=True, return_counts=True)
+    is_low_cardinality = len(codes) <= min(_MAX_CODES, len(present) / _ROWS_PER_CODE)
+    if (
+        bins.limits is None
+        or not is_low_cardinality
+        or not np.isfinite(codes).all()
+        or (codes % 1).any()
+    ):
         return bins
     low, high = bins.limits
     is_dense = math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum()
     if is_dense and not (is_float and len(codes) > 1):
         return bins  # the limits already exclude every other integer
     cutoff = len(present) * 3 // 4
-    new_fraction = rows[first_indexes >= cutoff].sum() / (len(present) - cutoff)
+    new_fraction = counts[first_indexes >= cutoff].sum() / (len(present) - cutoff)
     if new_fraction > _MAX_NEW_CODE_RATE:
         return bins
-    expected = max(round(new_fraction * len(present)), int(rows[rows <= 2].sum()))
+    expected = max(round(new_fraction * len(present)), int(counts[counts <= 2].sum()))
     return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
 
 
-def _without_outliers(ordered: Floats) -> Floats:
-    """Drops the few values beyond a wide gap, which would widen the range and hide drift."""
-    max_outliers = int(_OUTLIERS * len(ordered))
+def _without_outliers(sorted_values: Floats) -> Floats:
+    """Removes extreme outliers, which would widen the range and hide drift."""
+    max_outliers = int(_OUTLIERS * len(sorted_values))
     if not max_outliers:
-        return ordered
+        return sorted_values
 
     def count_outliers(values: Floats) -> int:
         """Counts the outliers at the upper end of sorted values."""
@@ -156,14 +161,16 @@ def _without_outliers(ordered: Floats) -> Floats:
             gaps = np.flatnonzero((ranges > 0) & (np.diff(tail) > _GAP * ranges))
         return max_outliers - int(gaps[0]) if gaps.size else 0
 
-    return ordered[count_outliers(-ordered[::-1]) : len(ordered) - count_outliers(ordered)]
+    return sorted_values[
+        count_outliers(-sorted_values[::-1]) : len(sorted_values) - count_outliers(sorted_values)
+    ]
 
 
 def _edges(values: Floats) -> Floats:
-    """Returns decile edges. Edges that coincide on a frequent value are spread over the rest.
+    """Computes bin edges from deciles, redistributing duplicate edges over the other values.
 
-    Otherwise a flag that is nearly always true would have one bin, and so would all amounts of a
-    column that is mostly zero.
+    Without this, a skewed column, such as one that is mostly zero, would collapse into a single
+    bin.
     """
     distinct, counts = np.unique(values, return_counts=True)
     deciles = np.quantile(values, _DECILES, method="inverted_cdf")
@@ -180,9 +187,9 @@ def _edges(values: Floats) -> Floats:
     return np.array(sorted(edges), np.float64)
 
 
-def _limits(ordered: Floats) -> Limits:
-    """Returns the value range with a margin at each end that does not cross zero."""
-    low, median, high = ordered[[0, len(ordered) // 2, -1]].tolist()
+def _limits(sorted_values: Floats) -> Limits:
+    """Returns the padded value range. The padding does not extend across zero."""
+    low, median, high = sorted_values[[0, len(sorted_values) // 2, -1]].tolist()
     rounding = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)
     below = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
     above = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)

@@ -21,7 +21,7 @@ CHILD_TIMEOUT_S = 120.0
 MAX_CHILD_BYTES = 4 << 30
 """The limit on a child's writable memory. The libraries alone take 0.8 GB."""
 _ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""}
-"""Memory for many threads, or for a GPU, would count towards the limit."""
+"""Disables thread pools and GPUs, whose memory would count toward the limit."""
 ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
 T = TypeVar("T")
@@ -80,7 +80,7 @@ def with_retries(work: Callable[[], T]) -> T:
 
 
 def answer_parent() -> None:
-    """Runs in the child: applies the limits, calls the function in argv and writes the result."""
+    """Runs the function named in argv under resource limits (the child's entry point)."""
     memory, seconds, function, *arguments = sys.argv[1:]
     _set_limits(int(memory), int(seconds))
     sys.modules["sklearn"] = None  # type: ignore[assignment]  # importing it would take seconds

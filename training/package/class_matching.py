@@ -38,7 +38,7 @@ class ClassOptions:
 
 @dataclass(frozen=True, slots=True)
 class ClassMatch:
-    """The index of the model's class for each of the family's outputs.
+    """Maps each of the family's outputs to a class index in the model.
 
     ``is_assumed`` means that the names were ambiguous, so labeled rows must confirm the match.
     """
@@ -91,7 +91,7 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
         means + means.T > diagonal[:, None] + diagonal
     ).any():  # swapping two classes would fit better
         raise BadInput(
-            "the model numbers its classes, and its scores do not fit the order "
+            "the model's classes are unnamed, and its scores do not fit the order "
             f"{join_names(answer.names)}",
             _classes_hint(answer.names),
         )
@@ -103,7 +103,7 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
 
 
 def is_reversed(scores: Floats, labels: Floats) -> bool:
-    """Whether the scores of positive rows are lower than those of negative rows."""
+    """Returns whether positive rows score lower than negative rows on average."""
     positive, negative = scores[labels == 1], scores[labels == 0]
     return bool(positive.size and negative.size and positive.mean() < negative.mean())
 
@@ -117,13 +117,13 @@ def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
             f"{message}, so its class 1 may be the negative one",
             "Specify the class whose probability the family returns: --positive-class 0, or 1.",
         )
-    return f"{message}; if its classes are the other way around, import it with --positive-class"
+    return f"{message}; if its classes are swapped, import it with --positive-class"
 
 
 def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMatch:
     names, keys = [str(each) for each in classes], [class_key(each) for each in classes]
     if len(classes) < 2:
-        raise BadInput(f"the model knows only the class {names[0]}", "Fit it on both classes.")
+        raise BadInput(f"the model has only one class: {names[0]}", "Train it on both classes.")
     if options.positive:
         index = _index_of(options.positive, names)
         if index is None:
@@ -140,11 +140,11 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
         return ClassMatch((keys.index("1"),), is_assumed=by_label == [keys.index("0")])
     if len(by_label) == 1:
         return ClassMatch((by_label[0],))
-    true, false = (
+    true_indexes, false_indexes = (
         [i for i, key in enumerate(keys) if key in words] for words in (TRUE_WORDS, _FALSE_WORDS)
     )
-    if len(classes) == 2 and len(true) == len(false) == 1:
-        return ClassMatch((true[0],))
+    if len(classes) == 2 and len(true_indexes) == len(false_indexes) == 1:
+        return ClassMatch((true_indexes[0],))
     raise BadInput(
         f"the model has the classes {join_names(names)}, and the family's label does not say which "
         "one is positive",

@@ -98,7 +98,7 @@ def matrix_columns(
     matrix = _columns(plan, expressions, rows, train, max_categories)
     if not matrix:
         raise DefinitionError(
-            f"service {plan.name!r} has no output that a model can read",
+            f"service {plan.name!r} has no outputs that can be used as model inputs",
             "Compute columns from its outputs, e.g. {'is_ua': ref('leg:carrier') == 'UA'}.",
         )
     return matrix
@@ -147,7 +147,7 @@ def _readable_outputs(
 
 
 def _is_categorical(train: pa.Table | None, name: str, max_categories: int) -> bool:
-    """Whether most values of a text column are among its categories."""
+    """Returns whether frequent categories cover most of a string column's values."""
     if train is None:
         return False
     values = _column(train, name).drop_null()
@@ -156,7 +156,7 @@ def _is_categorical(train: pa.Table | None, name: str, max_categories: int) -> b
 
 
 def category_sizes(columns: Sequence[MatrixColumn]) -> tuple[int, ...]:
-    """The number of categories in each column of the matrix, 0 for numbers."""
+    """Returns each matrix column's category count, or 0 for numeric columns."""
     return tuple(
         len(column.categories or ())
         for column in columns
@@ -192,7 +192,7 @@ def text_outputs(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
 
 
 def input_names(columns: Sequence[MatrixColumn]) -> tuple[str, ...]:
-    """The names of the matrix's columns; the items of a list are ``name[0]``, ``name[1]``, ...."""
+    """Returns the matrix column names. Lists expand to ``name[0]``, ``name[1]``, etc."""
     return tuple(
         name if length is None else f"{name}[{item}]"
         for name, length in ((column.name, column.length) for column in columns)
@@ -201,12 +201,12 @@ def input_names(columns: Sequence[MatrixColumn]) -> tuple[str, ...]:
 
 
 def output_types(plan: ServicePlan) -> dict[str, DType]:
-    """The service's output columns, in order, with their types."""
+    """Returns the service's output schema as an ordered mapping from name to type."""
     return {output.column: output.dtype for output in plan.outputs}
 
 
 def compile_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
-    """Returns a function that converts rows of output values, in the plan's order."""
+    """Compiles a function that converts rows of service outputs to an input matrix."""
     has_lists = any(column.length is not None for column in columns)
     to_matrix = _matrix_with_lists(plan, columns) if has_lists else matrix_of_rows
     if any(column.categories is not None or column.tokenizer for column in columns):
@@ -226,14 +226,14 @@ def compile_row_converter(
 
 
 def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareTable:
-    """Returns a function that converts tables with the service's output columns."""
+    """Compiles a function that converts a table of service outputs to an input matrix."""
     schema = output_types(plan)
     steps = [compile_columns(column.expr, schema) for column in columns]
-    reads = list(dict.fromkeys(name for column in columns for name in column.expr.names()))
+    source_names = list(dict.fromkeys(name for column in columns for name in column.expr.names()))
     width = len(input_names(columns))
 
     def prepare(table: pa.Table) -> Matrix:
-        arrays = {name: _column(table, name) for name in reads}
+        arrays = {name: _column(table, name) for name in source_names}
         time = pa.nulls(table.num_rows, pa.timestamp("us", tz="UTC"))
         matrix = np.empty((table.num_rows, width), dtype=np.float32)
         start = 0
@@ -332,8 +332,8 @@ def _copy_rows(indexes: list[int], width: int, to_matrix: PrepareRows) -> Prepar
     if indexes == list(range(width)):
         return to_matrix
     if len(indexes) == 1:
-        (only,) = indexes
-        return lambda rows: to_matrix([(row[only],) for row in rows])
+        (index,) = indexes
+        return lambda rows: to_matrix([(row[index],) for row in rows])
     take = operator.itemgetter(*indexes)
     return lambda rows: to_matrix([take(row) for row in rows])
 
@@ -346,8 +346,8 @@ def _compute_rows(
     names = tuple(schema)
 
     def prepare(rows: Sequence[Values]) -> Matrix:
-        named = (dict(zip(names, row, strict=True)) for row in rows)
-        return to_matrix([[step(row) for step in steps] for row in named])
+        records = (dict(zip(names, row, strict=True)) for row in rows)
+        return to_matrix([[step(row) for step in steps] for row in records])
 
     return prepare
 
@@ -375,24 +375,24 @@ def matrix_of_rows(rows: Sequence[Values]) -> Matrix:
 def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRows:
     """Wraps ``to_matrix`` to replace strings with category codes or tokens first."""
     codebooks = category_codes(columns)
-    codes: list[tuple[int, Callable[[Any], object]]]
-    codes = [
+    encoders: list[tuple[int, Callable[[Any], object]]]
+    encoders = [
         (i, category_encoder(codebooks[column.name]))
         for i, column in enumerate(columns)
         if column.name in codebooks
     ]
-    codes += [
+    encoders += [
         (i, tokenizer_of(column.tokenizer, column.length or 0))
         for i, column in enumerate(columns)
         if column.tokenizer
     ]
 
     def prepare(rows: Sequence[Values]) -> Matrix:
-        coded = [list(row) for row in rows]
-        for row in coded:
-            for index, code in codes:
-                row[index] = code(row[index])
-        return to_matrix(coded)
+        encoded_rows = [list(row) for row in rows]
+        for row in encoded_rows:
+            for index, encode in encoders:
+                row[index] = encode(row[index])
+        return to_matrix(encoded_rows)
 
     return prepare
 
@@ -428,7 +428,7 @@ def tokenizer_of(data: str, max_length: int) -> Tokenize:
 
 
 def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type[FeatureError]]:
-    """Returns the error type to raise for each column if the model cannot read its value."""
+    """Returns the exception class to raise for an invalid value in each column."""
     requested = {
         f"{part.view.name}__{feature}" for part in plan.requests for feature in part.features
     }
@@ -462,7 +462,7 @@ def _codes(values: Any, categories: tuple[str, ...]) -> Any:
 
 
 def _inputs(column: MatrixColumn, values: pa.Array) -> Floats:
-    """The inputs for a column, as an array of shape (rows, inputs); short lists end with NaN."""
+    """Encodes a column as an array of shape (rows, inputs), padding short lists with NaN."""
     if column.categories is not None:
         values = _codes(values, column.categories)
     if column.tokenizer:
@@ -482,13 +482,14 @@ def _check_length(
 ) -> None:
     if items > (column.length or 0):
         raise error(
-            f"a list in {column.name!r} has {items} items, but at most {column.length} in training",
+            f"a list in {column.name!r} has {items} items, but the maximum in training was "
+            f"{column.length}",
             "Shorten the list, or retrain the model with longer lists.",
         )
 
 
 def narrowed(values: Floats) -> Matrix:
-    """Converts to float32, clipped to its finite range. Modifies ``values``."""
+    """Clips ``values`` in place to the finite float32 range and returns a float32 copy."""
     np.minimum(values, _MAX_FLOAT32, out=values)
     np.maximum(values, -_MAX_FLOAT32, out=values)
     return values.astype(np.float32)
@@ -503,7 +504,7 @@ def _column(table: pa.Table, name: str) -> pa.Array:
 
 
 def input_values(table: pa.Table, name: str, categories: tuple[str, ...] | None = None) -> Floats:
-    """The values of a numeric output, or of one item of a list, such as ``view__feature[3]``.
+    """Extracts a numeric output or a list item (``view__feature[3]``) as floats.
 
     Strings are converted to their indexes in ``categories``, as in the matrix.
     """

@@ -45,12 +45,12 @@ class Contributions:
 
     @property
     def total(self) -> Floats:
-        """The base plus all values, of shape (rows, parts)."""
+        """The sum of the base value and all contributions, with shape (rows, parts)."""
         return np.asarray(self.base + self.values.sum(axis=2), dtype=np.float64)
 
 
 def contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contributions:
-    """The contributions of the package's columns for each row; a list counts as one column."""
+    """Computes each row's feature contributions. A list counts as a single feature."""
     columns = inputs_of(package)
     exact = _tree_contributions(package, matrix)
     if exact is None:
@@ -122,8 +122,8 @@ def _sample_contributions(
     runtime: Runtime, matrix: Matrix, background: Matrix, columns: Sequence[slice]
 ) -> Contributions:
     """Estimates contributions by sampling. With the base, they sum exactly to the score."""
-    random = np.random.default_rng(0)
-    rows = [_sample_row(runtime, row, background, columns, random) for row in matrix]
+    rng = np.random.default_rng(0)
+    rows = [_sample_row(runtime, row, background, columns, rng) for row in matrix]
     values, base, error = zip(*rows, strict=True)
     return Contributions(np.stack(values), np.stack(base), error=max(error))
 
@@ -133,13 +133,11 @@ def _sample_row(
     row: Matrix,
     background: Matrix,
     columns: Sequence[slice],
-    random: np.random.Generator,
+    rng: np.random.Generator,
 ) -> tuple[Floats, Floats, float]:
-    orders = [random.permutation(len(columns)) for _ in range(PERMUTATIONS // 2)]
+    orders = [rng.permutation(len(columns)) for _ in range(PERMUTATIONS // 2)]
     orders = [order for each in orders for order in (each, each[::-1])]
-    starts = np.repeat(
-        background[random.integers(0, len(background), PERMUTATIONS // 2)], 2, axis=0
-    )
+    starts = np.repeat(background[rng.integers(0, len(background), PERMUTATIONS // 2)], 2, axis=0)
     steps = np.repeat(starts[:, None], len(columns) + 1, axis=1)
     for mixed, order in zip(steps, orders, strict=True):
         for step, column in enumerate(order, 1):

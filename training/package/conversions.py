@@ -28,10 +28,11 @@ _TOO_LARGE_HINTS = {
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Conversion:
-    """The conversion of ``source`` values to the matrix type ``via``, and then to ``dtype``.
+    """A lossless cast of ``source`` to the matrix type ``via``, and then to ``dtype``.
 
-    Both are names of NumPy types. The only change allowed is rounding to a float type. An integer
-    may be rounded only with ``allows_rounding``, for models that convert it to float anyway.
+    ``via`` and ``dtype`` are NumPy type names. Floats may be rounded to a narrower float type.
+    Integers may be rounded only if ``allows_rounding`` is set, which is for models that cast them
+    to float anyway.
     """
 
     source: Expr
@@ -41,10 +42,10 @@ class Conversion:
     allows_rounding: bool = False
 
     def check(self, name: str, values: Iterable[Any], error: type[FeatureError] = BadInput) -> None:
-        """Raises ``error`` for the first value or list item that the conversion would change."""
-        is_whole, low, high = _range(self.dtype)
-        largest = _range(self.via)[2]
-        exact = math.inf if self.allows_rounding else _EXACT_INT_LIMITS[self.via]
+        """Raises ``error`` if a value or list item cannot be converted losslessly."""
+        is_integer, low, high = _range(self.dtype)
+        max_value = _range(self.via)[2]
+        exact_limit = math.inf if self.allows_rounding else _EXACT_INT_LIMITS[self.via]
         for value in values:
             if isinstance(value, list | tuple):
                 self.check(name, value, error)
@@ -59,15 +60,15 @@ class Conversion:
                 if not self.allows_missing:
                     message = f"{name} has a missing value, but the model reads it as {self.dtype}"
                     raise error(message, _CONVERT_HINT)
-            elif not low <= number <= high or (is_whole and number % 1):
+            elif not low <= number <= high or (is_integer and number % 1):
                 message = f"{name} has {value!r}, but the model reads it as {self.dtype}"
                 raise error(message, _CONVERT_HINT)
-            elif abs(number) > largest or (
-                is_whole and abs(number) >= exact and self._is_rounded(value, number)
+            elif abs(number) > max_value or (
+                is_integer and abs(number) >= exact_limit and self._is_rounded(value, number)
             ):
                 raise error(
-                    f"{name} has {value!r}, which needs more digits than {self.via} has, the type "
-                    "in which the model's inputs are passed",
+                    f"{name} has {value!r}, which cannot be represented exactly in {self.via}, "
+                    "the type of the model's input matrix",
                     _TOO_LARGE_HINTS[self.via],
                 )
 
@@ -79,7 +80,7 @@ class Conversion:
 
 @cache
 def _range(dtype: str) -> tuple[bool, float, float]:
-    """Whether a type holds only integers, and its smallest and largest value."""
+    """Returns (is_integer, minimum, maximum) for a NumPy type."""
     if dtype == "bool":
         return True, 0, 1
     if np.dtype(dtype).kind in "iu":

@@ -11,7 +11,7 @@ _CHUNK = 1 << 20
 
 
 def file_digest(path: Path | str) -> str:
-    """SHA-256 of a file's bytes, 64 hex digits."""
+    """Returns a file's SHA-256 digest as a hex string."""
     digest = hashlib.sha256()
     # Few system calls: after each one, the thread waits for the interpreter lock again.
     with open(path, "rb", buffering=0) as file:
@@ -31,7 +31,7 @@ def files_digest(root: Path, files: Iterable[Path]) -> str:
 
 
 def files_of(path: Path) -> list[Path]:
-    """The regular files below a folder, sorted by their relative path."""
+    """Lists a folder's regular files recursively, sorted by relative path."""
     return [path / name for name in sorted(_files(path))]
 
 

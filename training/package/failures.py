@@ -1,4 +1,4 @@
-"""Turns the error of a model's library or code into a TondoError."""
+"""Converts exceptions from model libraries and custom code to TondoError."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _HINT = (
 
 
 def prediction_failure(model: str, error: Exception) -> TondoError:
-    """The error to report if a runtime raised ``error``: one line without a traceback."""
+    """Converts a runtime's exception to a one-line error without a traceback."""
     message = f"{model} failed: {reason(error)}"
     if is_transient(error):
         return Unfinished(message, BUSY_HINT)
@@ -27,9 +27,9 @@ def prediction_failure(model: str, error: Exception) -> TondoError:
 
 
 def missing_signature(columns: Iterable[str], error: Exception) -> BadInput:
-    """The error to report if an MLflow model without a signature fails for these columns."""
+    """Builds the error for a failed prediction by an MLflow model with no signature."""
     return BadInput(
-        "the model has no signature, so it got the family's numeric columns "
+        "the model has no signature, so it was called with the family's numeric columns "
         f"({join_names(columns)}), "
         f"and failed: {reason(error)}",
         "Log it with signature=mlflow.models.infer_signature(X), where X is the data frame that "

@@ -1,4 +1,4 @@
-"""Matches the columns that a model file names with those of its family."""
+"""Matches a model file's input names to its family's columns."""
 
 from __future__ import annotations
 
@@ -32,19 +32,23 @@ def are_positions(names: Sequence[str]) -> bool:
 
 
 def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
-    """Whether a file names its columns. Names like f0 count if the family has them too."""
+    """Returns whether a model file has meaningful column names.
+
+    Auto-generated names such as ``f0`` count only if the family also uses them.
+    """
     return not are_positions(names) or bool(names and {*names} <= _spellings(columns).keys())
 
 
 def is_generic(tensor: str) -> bool:
-    """Whether a tensor has no name, or one like ``X`` that does not identify a column."""
+    """Returns whether a tensor name is empty or a generic placeholder such as ``X``."""
     return bool(_GENERIC.fullmatch(tensor))
 
 
 def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> list[str]:
-    """The columns that a model's only input tensor names; empty if it reads them by position.
+    """Derives column names from the name of a model's only input tensor.
 
-    ``width`` is its number of columns, or 0 if unspecified.
+    Returns [] if the inputs are positional. ``width`` is the tensor's column count, or 0 if
+    unspecified.
     """
     column = _spellings(columns).get(name)
     if column is None:
@@ -57,11 +61,11 @@ def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> li
 def match_columns(
     names: Sequence[str], columns: Sequence[MatrixColumn], optional: Sequence[MatrixColumn] = ()
 ) -> list[MatrixColumn]:
-    """The family's columns that a file reads, in its order.
+    """Resolves a model file's input names to family columns, in the file's order.
 
-    A name is that of a column or of the output that it copies: ``view__feature``, ``view:feature``,
-    or ``feature`` if only one view has it. Raises BadInput for any other name, and then
-    also lists the ``columns`` that the file lacks, but not the ``optional`` ones.
+    Accepts column names, ``view__feature``, ``view:feature``, and a bare ``feature`` if it is
+    unambiguous. Raises BadInput for unknown names. The error also lists any non-optional columns
+    that the file does not use.
     """
     by_name = _spellings([*columns, *optional])
     positions = [_resolve_input(name, by_name) for name in names]

@@ -1,6 +1,6 @@
 """Converts a family's columns to the types that an imported model was fitted on.
 
-The conversions are expressions, so that requests and batches compute them alike.
+The conversions are expressions, so online and batch predictions apply them identically.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ class FamilyRows:
     table: pa.Table
 
     def dtype(self, column: MatrixColumn) -> DType:
-        """The type of a column."""
+        """Infers a column's type."""
         return infer(column.expr, output_types(self.plan))
 
     def values(self, column: MatrixColumn) -> pa.Array:
-        """The values of a column."""
+        """Evaluates a column on the sample rows."""
         return compute_column(column.expr, output_types(self.plan), self.table)
 
     def distinct(self, column: MatrixColumn) -> list[Any]:
-        """The distinct values of a column, without null."""
+        """Returns a column's distinct non-null values."""
         return list(pc.unique(self.values(column).drop_null()).to_pylist())
 
 
@@ -51,11 +51,11 @@ def as_numbers(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
     if rows.dtype(column) != TEXT:
         return column
     numbers = replace(column, expr=column.expr.cast(float), categories=None)
-    words = rows.values(column).filter(pc.is_null(rows.values(numbers))).drop_null()
-    if words := [text for text in pc.unique(words).to_pylist() if text.strip()]:
+    non_numeric = rows.values(column).filter(pc.is_null(rows.values(numbers))).drop_null()
+    if non_numeric := [text for text in pc.unique(non_numeric).to_pylist() if text.strip()]:
         raise BadInput(
             f"the model reads {column.name} as numbers, but the family has strings like "
-            f"{words[0]!r}, and the model does not say which number stands for which category",
+            f"{non_numeric[0]!r}, and the model does not include a category encoding",
             "Save the encoder with the model in a scikit-learn pipeline, or compute the numbers "
             "with columns= in model.py.",
         )
@@ -71,9 +71,9 @@ def as_type(
     allows_missing: bool = True,
     allows_rounding: bool = False,
 ) -> MatrixColumn:
-    """Converts a column to a NumPy number type; see ``Conversion``.
+    """Converts a column to a numeric NumPy type; see ``Conversion``.
 
-    Raises BadInput if that would change one of the family's values.
+    Raises BadInput if a sample value cannot be converted losslessly.
     """
     source = column.conversion.source if column.conversion else column.expr
     conversion = Conversion(source, dtype, via, allows_missing, allows_rounding)
@@ -88,8 +88,8 @@ def as_texts(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
     if dtype not in (TEXT, "int"):
         raise BadInput(
             f"the model reads {column.name} as text, but the family has values of type {dtype}, "
-            "which can be written in several ways",
-            "Compute the strings that the model was fitted on, with columns= in model.py.",
+            "whose string format is ambiguous",
+            "Use columns= in model.py to produce the strings that the model was trained on.",
         )
     return column if dtype == TEXT else replace(column, expr=column.expr.cast(str))
 
@@ -125,7 +125,7 @@ def as_categories(
         f"the model reads {column.name} as the categories "
         f"{join_names(map(repr, categories))}, which "
         f"do not match the family's values of type {rows.dtype(column)}",
-        "Compute the column as the model was fitted on it, with columns= in model.py.",
+        "Use columns= in model.py to convert the column to the format used in training.",
     )
 
 
@@ -144,6 +144,6 @@ def _convert_category(category: Any, dtype: DType) -> float | None:
         if dtype == "bool":
             return bool(number) if number in (0, 1) else None
         is_exact = isinstance(category, int) or str(category).isdecimal()
-        whole = int(category if is_exact else number)
-        return whole if number.is_integer() and fits_int64(whole) else None
+        integer = int(category if is_exact else number)
+        return integer if number.is_integer() and fits_int64(integer) else None
     return None

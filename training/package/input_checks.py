@@ -25,12 +25,12 @@ from tondo.training.package.conversions import Conversion
 
 
 def conversions_by_input(columns: Sequence[MatrixColumn]) -> dict[str, Conversion]:
-    """The conversion of each input that has one."""
+    """Maps input names to their type conversions, omitting unconverted inputs."""
     return {name: c.conversion for c in columns if c.conversion for name in input_names([c])}
 
 
 def check_table(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> None:
-    """Raises BadInput if a conversion would change a value of the table."""
+    """Raises BadInput if a value in the table cannot be converted losslessly."""
     for column in columns:
         if column.conversion:
             values = compute_column(column.conversion.source, output_types(plan), table)
@@ -41,7 +41,7 @@ def check_table(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Ta
 def with_table_checks(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareTable
 ) -> PrepareTable:
-    """Wraps ``prepare`` to reject tables with values that a conversion would change."""
+    """Wraps ``prepare`` to reject tables that cannot be converted losslessly."""
 
     def check_and_prepare(table: pa.Table) -> Matrix:
         check_table(plan, columns, table)
@@ -53,7 +53,7 @@ def with_table_checks(
 def with_row_checks(
     plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareRows
 ) -> PrepareRows:
-    """Wraps ``prepare`` to reject rows with values that a conversion would change.
+    """Wraps ``prepare`` to reject rows that cannot be converted losslessly.
 
     At least one column must have a conversion.
     """

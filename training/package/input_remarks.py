@@ -18,7 +18,8 @@ _MAX_UNKNOWN_FRACTION = 0.05
 def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
     """Returns a warning that lists the columns passed by position, or "" if unambiguous.
 
-    ``tensor`` is the name of its only input. Raises BadInput if that names another feature.
+    ``tensor`` is the name of the model's only input. Raises BadInput if the name refers to a
+    feature that the family's column does not use.
     """
     if len(columns) != 1:
         order = join_names(column.name for column in columns)
@@ -32,23 +33,25 @@ def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: 
             f"the model reads {tensor}, but the family's only column is {column.name}",
             f"Declare {features[0]} as columns= in model.py, or rename the model's input.",
         )
-    return f"the family has no column {tensor}, so that input gets {column.name}"
+    return f"the family has no column {tensor}, so {column.name} is used for that input"
 
 
 def unknown_categories_remark(
     column: MatrixColumn, categories: Iterable[Any], rows: FamilyRows
 ) -> str:
     """Returns a warning if many values are unknown to the model, or differ only in case."""
-    known = set(categories)
+    known_categories = set(categories)
     pairs = rows.values(column).drop_null().value_counts().to_pylist()
     counts = Counter({each["values"]: each["counts"] for each in pairs})
-    unknown = Counter({value: count for value, count in counts.items() if value not in known})
-    normalized = {_normalize(value) for value in known}
-    is_respelled = any(_normalize(value) in normalized for value in unknown)
-    if not is_respelled and unknown.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
+    unseen = Counter(
+        {value: count for value, count in counts.items() if value not in known_categories}
+    )
+    normalized = {_normalize(value) for value in known_categories}
+    has_near_match = any(_normalize(value) in normalized for value in unseen)
+    if not has_near_match and unseen.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
         return ""
     return (
-        f"{100 * unknown.total() / counts.total():.3g}% of the values of {column.name} are not "
+        f"{100 * unseen.total() / counts.total():.3g}% of the values of {column.name} are not "
         "among its categories, so check that they are spelled as in its training data"
     )
 

@@ -40,7 +40,7 @@ _TORCH_HINT = (
     "for custom_model."
 )
 _ANY_WIDTH = 1 << 20
-"""The number of columns for checking a model that does not declare its own."""
+"""The column count to assume when a model does not declare its input width."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ class ImportSpec:
 
 
 def ingest_model_file(path: Path, expected: ImportSpec) -> ExternalModel:
-    """Checks a model file in a child process, and scores some rows with it.
+    """Validates and smoke-tests a model file in a child process.
 
     Raises NotFound, BadInput if no runtime reads this type of file, and DamagedData with the reason
     if the file is damaged, malicious or expects different columns.
@@ -155,7 +155,10 @@ def read_input_names(path: Path) -> list[str]:
 
 
 def inspect_model_file(path: Path) -> FileInputs:
-    """Checks a model file as plain data, and reads its inputs. Call it only in a child process."""
+    """Validates a model file's structure and returns its inputs.
+
+    Call this only in a child process.
+    """
     kind, names = KINDS[path.suffix.lower()], read_input_names(path)
     count = len(names)
     _refuse_unsupported(kind, path)
@@ -175,7 +178,10 @@ def inspect_model_file(path: Path) -> FileInputs:
 
 
 def verify_model_file(path: Path, expected: ImportSpec) -> bytes:
-    """Tests a model and returns the file for its runtime. Call it only in a child process."""
+    """Converts a model to its runtime's format, smoke-tests it and returns its bytes.
+
+    Call this only in a child process.
+    """
     kind = KINDS[path.suffix.lower()]
     if expected.fill is not None and kind != "onnx":
         raise DamagedData(f"{kind} models handle missing values natively", "Remove --fill.")
@@ -203,12 +209,16 @@ def _write_native(kind: str, path: Path, file: Path, expected: ImportSpec) -> No
                 "it splits by category but does not store the category names",
                 "Fit it on pandas categories with XGBoost 3.1 or later, which saves their names.",
             )
-        fits = xgboost_files.scores_per_row(learner) == len(classes)
-        rewrite(path, file, classes if fits else (), expected.rounds)
+        class_count_matches = xgboost_files.scores_per_row(learner) == len(classes)
+        rewrite(path, file, classes if class_count_matches else (), expected.rounds)
     elif kind == "lightgbm":
         text = path.read_text("utf-8")
-        fits = lightgbm_files.field(text, "num_tree_per_iteration") == [str(len(classes))]
-        file.write_bytes(lightgbm_files.rewrite_model(text, classes if fits else ()).encode())
+        class_count_matches = lightgbm_files.field(text, "num_tree_per_iteration") == [
+            str(len(classes))
+        ]
+        file.write_bytes(
+            lightgbm_files.rewrite_model(text, classes if class_count_matches else ()).encode()
+        )
     else:
         file.write_bytes(path.read_bytes())
 
@@ -218,9 +228,9 @@ def _validate_onnx(path: Path, folder: Path, expected: ImportSpec) -> bytes:
     from tondo.training.package.onnx_inputs import with_one_input
 
     content = with_one_input(path.read_bytes(), expected.columns, expected.missing_texts)
-    joined = folder / path.name  # errors name the file
-    joined.write_bytes(content)
-    check_structure("onnx", joined, expected.columns)
+    merged_path = folder / path.name  # errors name the file
+    merged_path.write_bytes(content)
+    check_structure("onnx", merged_path, expected.columns)
     return content
 
 
@@ -251,11 +261,11 @@ def _needed_fill(path: Path, folder: Path, expected: ImportSpec) -> tuple[float,
     from tondo.training.package.onnx_inputs import input_columns
 
     fill = np.array(expected.fill, np.float32)
-    is_whole = np.array([each.is_whole for each in input_columns(path.read_bytes(), len(fill))])
+    is_integer = np.array([each.is_whole for each in input_columns(path.read_bytes(), len(fill))])
     rows = np.tile(fill, (len(fill), 1))
-    np.fill_diagonal(rows, np.where(is_whole, fill, np.nan))
+    np.fill_diagonal(rows, np.where(is_integer, fill, np.nan))
     scores = _scores(open_runtime("onnx", folder, _ALL_SCORES), rows).reshape(len(rows), -1)
-    return tuple(np.where(is_whole | ~np.isfinite(scores).all(axis=1), fill, np.nan).tolist())
+    return tuple(np.where(is_integer | ~np.isfinite(scores).all(axis=1), fill, np.nan).tolist())
 
 
 def _refuse_unsupported(kind: str, path: Path) -> None:
@@ -284,10 +294,10 @@ def _smoke_test(runtime: Runtime, expected: ImportSpec) -> None:
     ]
     if not np.isfinite(_scores(runtime, incomplete_rows)).all():
         raise DamagedData(
-            "its score for a row with missing values is not a number",
+            "it returns NaN or infinity for rows with missing values",
             "Replace missing values with the training medians: --fill median"
             if expected.fill is None or expected.fills_as_needed
-            else "Import the model that it was converted from, saved with joblib.",
+            else "Save the original model with joblib and import that file instead.",
         )
 
 
@@ -298,7 +308,7 @@ def _scores(runtime: Runtime, matrix: Matrix) -> Floats:
         if "unknown category" not in str(error).lower():
             raise DamagedData(f"it cannot predict: {reason(error)}") from error
         raise DamagedData(
-            "its OneHotEncoder fails for a category that is new or missing",
+            "its OneHotEncoder fails on unknown or missing categories",
             "Fit it with handle_unknown='ignore', or import the pipeline as a joblib file.",
         ) from error
 

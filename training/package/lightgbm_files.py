@@ -36,10 +36,10 @@ def quantile_levels(text: str) -> list[float]:
 
 
 def check_objective(objective: object, answer: Answer) -> None:
-    """Raises BadInput for a one-vs-all model where class probabilities must add up to 1."""
+    """Rejects one-vs-all objectives for multiclass families, raising BadInput."""
     if objective in _ONE_VS_ALL and answer.kind == "classes":
         raise BadInput(
-            f"the model's objective {objective} scores each class on its own, so its "
+            f"the model's objective {objective} scores classes independently, so its "
             "probabilities do not add up to 1",
             "Fit it with the objective multiclass, or divide each row by its sum in a class for "
             "custom_model.",
@@ -47,7 +47,7 @@ def check_objective(objective: object, answer: Answer) -> None:
 
 
 def split_thresholds(text: str) -> dict[int, Floats]:
-    """The sorted thresholds of each input that the trees split as a number."""
+    """Returns the sorted numeric split thresholds by input index."""
     thresholds = defaultdict(set)
     for tree in _sections(text)[1]:
         names = ("split_feature", "threshold", "decision_type")
@@ -62,16 +62,19 @@ def stored_categories(
 ) -> dict[int, list[Any]]:
     """Returns the pandas categories of each categorical input, by input index.
 
-    ``columns`` has the family's column for each input, None if a pipeline computes it. The file
-    lists the categories in the order of their inputs, but does not name those, and it treats
-    ordered categories as numbers. Raises BadInput unless the lists fit in exactly one way.
+    ``columns`` contains the family's column for each input, or None if a pipeline computes the
+    input. LightGBM stores category lists in input order but without input names, and treats ordered
+    categories as numeric, so the mapping must be inferred. Raises BadInput if it is impossible or
+    ambiguous.
     """
     line = re.search(r"^pandas_categorical:(.*)$", text, re.MULTILINE)
     lists: list[list[Any]] = (orjson.loads(line[1]) if line else None) or []
     if not lists:
         return {}
     ranges = field(text, "feature_infos")
-    declared = [index for index, info in enumerate(ranges) if info[0] != "[" and info != "none"]
+    categorical_inputs = [
+        index for index, info in enumerate(ranges) if info[0] != "[" and info != "none"
+    ]
     is_text = {i for i, column in enumerate(columns) if column and not _is_numeric(column, rows)}
 
     def fits(index: int, categories: Sequence[Any], fraction: float) -> bool:
@@ -88,7 +91,7 @@ def stored_categories(
         values = set(rows.distinct(converted))
         return len(values.intersection(converted.categories or ())) > fraction * max(len(values), 1)
 
-    required, thresholds = is_text.union(declared), split_thresholds(text)
+    required, thresholds = is_text.union(categorical_inputs), split_thresholds(text)
 
     def has_all_codes(index: int, count: int) -> bool:
         """Whether an input was fitted on the integers below ``count``."""
@@ -101,16 +104,18 @@ def stored_categories(
         count = len(categories)
         is_numbered = list(categories) == list(range(count))
         if is_numbered and index not in required and ranges[index] != f"[0:{count - 1}]":
-            rivals = [i for i in thresholds.keys() - required if has_all_codes(i, count)]
-            unbinned = sum(fits(i, categories, -1) and not fits(i, categories, 0.5) for i in rivals)
+            other_inputs = [i for i in thresholds.keys() - required if has_all_codes(i, count)]
+            unbinned = sum(
+                fits(i, categories, -1) and not fits(i, categories, 0.5) for i in other_inputs
+            )
             if unbinned >= sum(len(each) == count for each in lists):
                 return False
         return fits(index, categories, fraction)
 
     # From the strongest evidence to the weakest. In the last, some inputs were raw codes.
-    for needed, fraction in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
+    for required_inputs, fraction in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
         accepts = partial(is_candidate, fraction=fraction)
-        matches = _assignments(lists, len(ranges), needed, accepts)
+        matches = _assignments(lists, len(ranges), required_inputs, accepts)
         if len(matches) == 1:
             return dict(zip(matches[0], lists, strict=True))
         if matches:
@@ -118,7 +123,7 @@ def stored_categories(
     preview = "; ".join(", ".join(map(str, categories[:3])) + ", …" for categories in lists[:5])
     raise BadInput(
         f"the model was fitted on {len(lists)} pandas category columns ({preview}), which cannot "
-        "be matched with the family's columns in exactly one way",
+        "be matched unambiguously to the family's columns",
         "Give these columns the model's categories with columns= in model.py, or encode them with "
         "OrdinalEncoder in a scikit-learn pipeline and import that.",
     )
@@ -146,17 +151,24 @@ def _assignments(
     required: set[int],
     fits: Callable[[int, Sequence[Any]], bool],
 ) -> list[tuple[int, ...]]:
-    """Returns up to two ordered assignments of lists to inputs that cover ``required``."""
-    ways: dict[int, list[tuple[int, ...]]] = {0: [()]}  # by the number of lists that are placed
+    """Finds up to two ways to map category lists to inputs, covering ``required``."""
+    assignments: dict[int, list[tuple[int, ...]]] = {
+        0: [()]
+    }  # by the number of lists that are placed
     for index in range(inputs):
-        longer = {
-            placed + 1: [(*way, index) for way in starts]
-            for placed, starts in ways.items()
-            if placed < len(lists) and fits(index, lists[placed])
+        with_input = {
+            count + 1: [(*assignment, index) for assignment in prefixes]
+            for count, prefixes in assignments.items()
+            if count < len(lists) and fits(index, lists[count])
         }
-        skipping: Mapping[int, list[tuple[int, ...]]] = {} if index in required else ways
-        ways = {n: [*longer.get(n, ()), *skipping.get(n, ())][:2] for n in {*longer, *skipping}}
-    return ways.get(len(lists), [])
+        without_input: Mapping[int, list[tuple[int, ...]]] = (
+            {} if index in required else assignments
+        )
+        assignments = {
+            n: [*with_input.get(n, ()), *without_input.get(n, ())][:2]
+            for n in {*with_input, *without_input}
+        }
+    return assignments.get(len(lists), [])
 
 
 def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
@@ -186,13 +198,13 @@ def _round_threshold(threshold: float) -> float:
     return float(np.float32(threshold)) if abs(threshold) < _MAX_FLOAT32 else threshold
 
 
-def _map_field(tree: str, name: str, change: Callable[[float], float]) -> str:
-    line = f"{name}=" + " ".join(f"{change(float(word)):.17g}" for word in field(tree, name))
+def _map_field(tree: str, name: str, transform: Callable[[float], float]) -> str:
+    line = f"{name}=" + " ".join(f"{transform(float(word)):.17g}" for word in field(tree, name))
     return re.sub(rf"^{name}=.*$", line, tree, flags=re.MULTILINE)
 
 
 def _sections(text: str) -> tuple[str, list[str], str]:
-    """The text before the trees, each tree without its first line, and the text after them."""
+    """Splits a model file into its header, tree bodies and footer."""
     body, end, rest = text.partition(_END)
     head, *trees = body.split(_TREE)
     return head, [tree.partition("\n")[2] for tree in trees], end + rest

@@ -27,7 +27,7 @@ Format 2 adds multi-value outputs, categories and text, which earlier releases w
 
 @dataclass(frozen=True, slots=True)
 class Parity:
-    """The runtime that serves the model, and how its scores compare with the original's.
+    """The selected serving runtime and the result of its parity check.
 
     ``largest_difference`` is relative for scores above 1, else absolute; see ``difference`` in
     ``parity.py``. It is None if there was nothing to compare.
@@ -41,7 +41,7 @@ class Parity:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Manifest:
-    """Describes a package: compiled service, columns of the matrix, framework and runtime.
+    """A package's metadata: service plan, input columns, framework and runtime.
 
     There is no timestamp, so that the same content always has the same digest.
     """
@@ -112,7 +112,7 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
     """Parses the result of ``Manifest.data``. Raises DamagedData if it is invalid."""
     if not isinstance(data, Mapping) or data.get("format") not in FORMATS:
         raise DamagedData(
-            "the format of the package manifest is unknown",
+            "unsupported package manifest format",
             "Upgrade Tondo if a newer version created the package. Otherwise, retrain the model.",
         )
     try:
@@ -124,14 +124,14 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
             replace(_parse_column(*column), conversion=conversions.get(column[0]))
             for column in data["columns"]
         )
-        plain = {name: data[name] for name in _STRING_FIELDS}
+        attributes = {name: data[name] for name in _STRING_FIELDS}
         plan, parity = stored_plan(data["plan"]), Parity(**data["parity"])
         answer = answer_of(data)
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
-    plain["tzdata"] = data.get("tzdata", DATABASE_VERSION)
-    warn_if_other_database(plain["family"], plain["tzdata"])
-    return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **plain)
+    attributes["tzdata"] = data.get("tzdata", DATABASE_VERSION)
+    warn_if_other_database(attributes["family"], attributes["tzdata"])
+    return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **attributes)
 
 
 def _parse_column(

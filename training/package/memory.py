@@ -1,4 +1,4 @@
-"""Measures the memory and the speed of packages, and returns freed memory to the system."""
+"""Profiles a model's memory use and latency, and releases freed memory to the OS."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _TIME_BUDGET_NS = 500_000_000
 
 
 def release_memory() -> None:
-    """Returns freed memory to the system, which glibc would keep. Does nothing without glibc."""
+    """Releases freed heap memory to the OS. Does nothing without glibc."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
@@ -51,7 +51,7 @@ def resident_bytes(package: Package) -> int:
 
 
 def profile_of(package: Package) -> dict[str, float]:
-    """Measures median CPU microseconds per row, alone and batched, and the package size."""
+    """Measures package size and median CPU time per row (µs), unbatched and batched."""
     rows = rows_of(package.plan, package.samples().slice(0, _PROFILE_ROWS))
     runtime = package.shared_runtime()
     package.warm(runtime)
@@ -59,11 +59,11 @@ def profile_of(package: Package) -> dict[str, float]:
     def median_us(batches: Sequence[Sequence[tuple[object, ...]]]) -> float:
         durations, profile_start = [], time.thread_time_ns()
         for batch in batches:
-            started = time.thread_time_ns()
+            start_ns = time.thread_time_ns()
             runtime.predict(package.prepare(batch))
-            ended = time.thread_time_ns()
-            durations.append((ended - started) / len(batch))
-            if ended - profile_start > _TIME_BUDGET_NS:
+            end_ns = time.thread_time_ns()
+            durations.append((end_ns - start_ns) / len(batch))
+            if end_ns - profile_start > _TIME_BUDGET_NS:
                 break
         return statistics.median(durations) / 1e3
 

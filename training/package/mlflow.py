@@ -1,4 +1,4 @@
-"""Finds the model in a folder that MLflow saved."""
+"""Reads, packs and unpacks MLflow model folders."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
         flavors = metadata["flavors"]
         flavor = next((name for name in _FILES if name in flavors), None)
         file = None if flavor is None else folder / str(flavors[flavor][_FILES[flavor]])
-        logged = None if flavor is None else _parse_settings(metadata, flavor)
+        settings = None if flavor is None else _parse_settings(metadata, flavor)
         code = None if flavor is None else flavors[flavor].get("code")
     except FileNotFoundError:
         raise BadInput(
@@ -80,7 +80,7 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
         raise DamagedData(
             f"{folder / 'MLmodel'} cannot be read: {cause}", _SAVE_AGAIN_HINT
         ) from error
-    if file is None or logged is None:
+    if file is None or settings is None:
         if "python_function" not in flavors:
             raise BadInput(
                 f"{folder} has a model that MLflow cannot call: {', '.join(flavors)}",
@@ -89,18 +89,20 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
         zip_path = shutil.make_archive(str(scratch / "model"), "zip", folder)
         return Path(zip_path).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:
-        raise DamagedData(f"{folder / 'MLmodel'} names a file outside of its folder")
+        raise DamagedData(f"{folder / 'MLmodel'} references a file outside of its folder")
     modules = _code_files(folder, str(code)) if code and file.suffix not in _DATA_SUFFIXES else {}
-    logged = replace(logged, has_code=bool(modules))
-    if logged == MlflowSettings() or not file.is_file():
+    settings = replace(settings, has_code=bool(modules))
+    if settings == MlflowSettings() or not file.is_file():
         return file
-    packed = scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA_SUFFIXES else ARCHIVE}"
-    with ZipFile(packed, "w", strict_timestamps=False) as archive:
-        archive.writestr(_SIGNATURE, json.dumps({"file": file.name, **asdict(logged)}))
+    archive_path = (
+        scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA_SUFFIXES else ARCHIVE}"
+    )
+    with ZipFile(archive_path, "w", strict_timestamps=False) as archive:
+        archive.writestr(_SIGNATURE, json.dumps({"file": file.name, **asdict(settings)}))
         archive.write(file, _MODEL)
         for name, module in modules.items():
             archive.write(module, f"{CODE}/{name}")
-    return packed
+    return archive_path
 
 
 def _check_layout(metadata: Any) -> None:
@@ -120,10 +122,10 @@ def _check_layout(metadata: Any) -> None:
 
 
 def _code_files(folder: Path, code: str) -> dict[str, Path]:
-    """The files in a model's code folder, by their paths in it."""
+    """Returns the files in a model's code folder, keyed by relative path."""
     root = folder / code
     if folder.resolve() not in root.resolve().parents:
-        raise DamagedData(f"{folder / 'MLmodel'} names code outside of its folder")
+        raise DamagedData(f"{folder / 'MLmodel'} references code outside of its folder")
     return {
         file.relative_to(root).as_posix(): file
         for file in sorted(root.rglob("*"))
@@ -193,12 +195,12 @@ def _extract(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
             metadata = json.loads(archive.read(_SIGNATURE))
             model = folder / Path(metadata["file"]).name
             if file.suffix == _DATA_ARCHIVE and model.suffix not in _DATA_SUFFIXES:
-                raise ValueError(f"{model.name} is not only data")
+                raise ValueError(f"{model.name} is not a data-only format")
             with archive.open(_MODEL) as source, model.open("wb") as target:
                 shutil.copyfileobj(source, target)
             code = [name for name in archive.namelist() if name.startswith(f"{CODE}/")]
             if code and file.suffix == _DATA_ARCHIVE:
-                raise ValueError("it is not only data")
+                raise ValueError("a data-only archive must not contain code")
             archive.extractall(folder, code)
             rounds = metadata.get("rounds")  # clients of earlier releases send only the columns
             return model, MlflowSettings(

@@ -1,4 +1,4 @@
-"""Feeds the inputs of an imported ONNX model, of any type, from one matrix of numbers.
+"""Rewrites an imported ONNX model to read all of its inputs from one numeric matrix.
 
 A string is passed as a category code and decoded inside the graph.
 """
@@ -87,13 +87,13 @@ class InputColumn:
 
 
 def graph_inputs(graph: Any) -> list[Any]:
-    """The inputs of a graph, without its constants."""
+    """Returns a graph's inputs, excluding initializers."""
     constant = {tensor.name for tensor in graph.initializer}
     return [entry for entry in graph.input if entry.name not in constant]
 
 
 def named_inputs(content: bytes) -> list[str]:
-    """The names of the columns if the model has several inputs; empty for any other file."""
+    """Returns a multi-input model's column names, or [] for any other file."""
     try:
         inputs = graph_inputs(onnx.load_model_from_string(content).graph)
     except DecodeError:
@@ -102,13 +102,16 @@ def named_inputs(content: bytes) -> list[str]:
 
 
 def only_input(content: bytes) -> str:
-    """The name of a model's only input; "" if it has several."""
+    """Returns a single-input model's input name, or "" if it has several inputs."""
     inputs = graph_inputs(onnx.load_model_from_string(content).graph)
     return str(inputs[0].name) if len(inputs) == 1 else ""
 
 
 def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
-    """The columns of all inputs; ``width`` is for a single input that does not declare its own."""
+    """Lists a model's input columns.
+
+    ``width`` is the column count to assume for a single input with no declared width.
+    """
     try:
         graph = onnx.load_model_from_string(content).graph
     except DecodeError:
@@ -189,7 +192,7 @@ class _InputBuilder:
     def feed(
         self, entry: Any, columns: Sequence[tuple[int, InputColumn]], missing: Mapping[str, str]
     ) -> None:
-        """Computes an input from its columns, which come with their indexes in the matrix."""
+        """Adds the nodes that build a graph input from (matrix index, column) pairs."""
         is_flat = len(_sizes(entry)) == 1
         if not _is_text(entry):
             values = self._gather([index for index, _ in columns], is_flat)
@@ -208,7 +211,7 @@ class _InputBuilder:
         self.nodes.append(helper.make_node("Concat", texts, [entry.name], axis=0 if is_flat else 1))
 
     def _cap(self, values: str, largest: int) -> str:
-        """Keeps the largest integers of a type from overflowing after they were rounded up."""
+        """Clips values so that float rounding cannot overflow the integer type."""
         overflow, zero = np.array([largest + 1.0, 0.0], self._dtype)
         limit = self._constant(np.array(np.nextafter(overflow, zero)))
         return self._node("Where", self._node("Greater", values, limit), limit, values)
@@ -229,7 +232,7 @@ class _InputBuilder:
 
 
 def _read_as(graph: Any, name: str) -> str:
-    """The widest float type to which an integer input is converted; "" if it has another use."""
+    """Returns the widest float type an integer input is cast to, or "" if used uncast."""
     copies, dtype = {name}, "float32"
     for node in graph.node:
         if copies.isdisjoint(node.input) or node.op_type in ("Shape", *_READS_FLOAT32):
@@ -246,7 +249,7 @@ def _read_as(graph: Any, name: str) -> str:
 
 
 def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
-    """Returns the strings that the model compares each string column with.
+    """Collects each string column's vocabulary from the graph.
 
     Raises DamagedData if the model parses strings instead of only comparing them.
     """
@@ -256,10 +259,13 @@ def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, s
     # Maps each string tensor to the input columns that each of its columns may come from.
     sources = {name: [{column} for column in columns] for name, columns in inputs.items()}
     for node in graph.node:
-        read = [part for name in node.input for part in sources.get(name, ())]
-        if not read:
+        input_sources = [part for name in node.input for part in sources.get(name, ())]
+        if not input_sources:
             continue
-        columns, attributes = set().union(*read), {each.name: each for each in node.attribute}
+        columns, attributes = (
+            set().union(*input_sources),
+            {each.name: each for each in node.attribute},
+        )
         is_cast = node.op_type == "Cast" and attributes["to"].i != TensorProto.STRING
         if is_cast or node.op_type in _TEXT_PARSING_OPS:
             raise DamagedData(
@@ -273,21 +279,23 @@ def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, s
             vocabulary[column].update(text.decode() for texts in lists for text in texts)
         is_encoder = "values_strings" not in attributes and attributes.keys() & {*_TEXT_LISTS}
         if not is_encoder and node.op_type not in ("Equal", "Shape"):
-            parts = _trace_columns(node, read, constants) or [columns]
+            parts = _trace_columns(node, input_sources, constants) or [columns]
             sources |= dict.fromkeys(node.output, parts)
     return vocabulary
 
 
-def _trace_columns(node: Any, read: list[set[str]], constants: Mapping[str, Any]) -> list[set[str]]:
-    """The sources of the columns that a node joins or selects; empty if that is not known."""
+def _trace_columns(
+    node: Any, input_sources: list[set[str]], constants: Mapping[str, Any]
+) -> list[set[str]]:
+    """Traces a node's output columns back to input columns. Returns [] if unknown."""
     is_by_column = any(each.name == "axis" and each.i in (1, -1) for each in node.attribute)
     if node.op_type == "Identity" or (node.op_type == "Concat" and is_by_column):
-        return read if all(len(part) == 1 for part in read) else []
+        return input_sources if all(len(part) == 1 for part in input_sources) else []
     selects = node.op_type == "ArrayFeatureExtractor" or (node.op_type == "Gather" and is_by_column)
     if selects and node.input[1] in constants:
         indexes = numpy_helper.to_array(constants[node.input[1]]).ravel().tolist()
-        if all(0 <= index < len(read) for index in indexes):
-            return [read[index] for index in indexes]
+        if all(0 <= index < len(input_sources) for index in indexes):
+            return [input_sources[index] for index in indexes]
     return []
 
 

@@ -30,26 +30,26 @@ _FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 
 
 def class_labels(content: bytes) -> list[Any]:
-    """The classes that a model names, in the order of its scores."""
+    """Returns a model's class labels in score order."""
     return _labels(onnx.load_model_from_string(content).graph)
 
 
 def _labels(graph: Any) -> list[Any]:
     """Returns the class labels from the last node that declares them or looks them up."""
     constants = {tensor.name: tensor for tensor in graph.initializer}
-    winners = {node.output[0] for node in graph.node if node.op_type == "ArgMax"}
+    argmax_outputs = {node.output[0] for node in graph.node if node.op_type == "ArgMax"}
     for node in reversed(graph.node):
         for attribute in node.attribute:
             if attribute.name in _LABELS:
                 return [text.decode() for text in attribute.strings] or list(attribute.ints)
         is_lookup = node.op_type in ("ArrayFeatureExtractor", "Gather") and len(node.input) == 2
-        if is_lookup and node.input[0] in constants and node.input[1] in winners:
+        if is_lookup and node.input[0] in constants and node.input[1] in argmax_outputs:
             return list(numpy_helper.to_array(constants[node.input[0]]).ravel().tolist())
     return []
 
 
 def output_names(content: bytes) -> list[str]:
-    """The names of all outputs of a model."""
+    """Returns a model's output names."""
     return [each.name for each in onnx.load_model_from_string(content).graph.output]
 
 
@@ -97,7 +97,7 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
 def served_classes(
     content: bytes, outputs: Sequence[str], answer: Answer, options: OutputOptions
 ) -> Sequence[Any]:
-    """The classes that the scores of the served outputs stand for; empty if none are named."""
+    """Returns the class labels of the served outputs, or an empty sequence if unnamed."""
     graph = onnx.load_model_from_string(content).graph
     labels = _labels(graph)
     is_by_class = [name[1:] for name in outputs] == [str(label) for label in labels]
@@ -116,9 +116,9 @@ def _width(output: Any) -> int:
 
 
 def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()) -> bytes:
-    """Rewrites a model so that its last output, which the runtime reads, holds ``outputs``.
+    """Moves ``outputs`` to the model's last output, which is the one the runtime reads.
 
-    Raises DamagedData if it returns classes, but not their probabilities.
+    Raises DamagedData if a classifier has no probability output.
     """
     outputs = outputs or served_outputs(content, answer, OutputOptions())
     model = onnx.load_model_from_string(content)
@@ -196,7 +196,7 @@ def _remove_maps(graph: Any) -> None:
 
 
 def _append_joined(model: Any, outputs: Sequence[str]) -> None:
-    """Adds an output with these outputs as its columns."""
+    """Concatenates the given outputs column-wise into the model's last output."""
     column = _constant(model.graph, np.array([-1, 1], np.int64))
     floats = [_append(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
     _append(model, "Concat", [_append(model, "Reshape", [name, column]) for name in floats], axis=1)

@@ -23,11 +23,11 @@ _PROBABILITY = re.compile(r"p|pr|probs?|probas?|\w*probabilit(y|ies)")
 _GENERIC = re.compile(
     r"class|is|output|out|pred|predicted|predictions?|scores?|values?|variable|(gp)?mean|y?hat"
 )
-"""Words that say nothing about what is predicted."""
+"""Matches generic words in output names, which do not identify the target."""
 _AUXILIARY = re.compile(
     r"logits?|raw|margin|embeddings?|hidden|features|label|(gpcov)?std|variance"
 )
-"""Outputs that come with a prediction, but are not the prediction."""
+"""Matches auxiliary outputs, such as logits and variances."""
 _POSITIVE = (*TRUE_WORDS, "positive", "pos")
 _LEVEL = re.compile(
     r"(?<![a-z0-9.])(?:(?:q|p|pct|perc|percentile|quant|quantile|alpha|tau)[-_ =]?(\d*\.?\d+)"
@@ -35,13 +35,13 @@ _LEVEL = re.compile(
     r"(?![a-z\d.])"
 )
 _DECIMAL_POINT = re.compile(r"((?<![\d.])(?<!output_)0|\b[qp]\d\d?(?=[_p]5$))[_p](?=\d)")
-"""Exporters replace the point in a name: q0_25, q0p25, p97_5."""
+"""Matches an escaped decimal point in an output name, as in q0_25, q0p25 or p97_5."""
 _LEVEL_PARSERS: tuple[Callable[[str], float], ...] = (
     lambda digits: int(digits) / 100,  # p5, p50, p95
     lambda digits: float(f"0.{digits}"),  # q025, q5, q975
     lambda digits: float(f"{digits[0]}.{digits[1:]}"),  # q01, q05, q09
 )
-"""The ways to write a level without a decimal point."""
+"""Parsers for quantile levels written without a decimal point."""
 _ANY_CLASS = "tondo: any other class"
 
 
@@ -157,7 +157,7 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
     remarks = [f"it serves the output {name}" for name in names]
     if answer.kind == "values" and not answer.is_single:
         remarks.append(
-            "its numbers are matched with the targets by position, as "
+            "its outputs are matched to the targets by position, as "
             f"{join_names(answer.names)}. If "
             "it was fitted in another order, reorder the label in model.py and import it again"
         )
@@ -189,7 +189,7 @@ def unnamed_outputs_remark(names: Sequence[str], answer: Answer) -> str:
 
 
 def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) -> list[int]:
-    """The outputs that are named after the label, or after the class for which it is true."""
+    """Returns the indexes of outputs named after the label or its positive class."""
     if len(options.labels) != 1:
         return []
     ((target, label),), subjects = options.labels.items(), [_subject(name) for name in names]
@@ -206,7 +206,10 @@ def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOpt
 
 
 def _means_true(name: str, options: OutputOptions) -> bool:
-    """Whether a name is like ``p_true``, not ``output_1`` or a class that the label excludes."""
+    """Returns whether an output name, such as ``p_true``, denotes the positive class.
+
+    Numbered names such as ``output_1`` and classes that the label excludes do not count.
+    """
     subject, label = _subject(name), options.labels.get("")
     is_excluded = true_classes(label, [_ANY_CLASS, subject]) == [0]
     return class_key(subject) in _POSITIVE and not is_excluded and "output" not in _words(name)
@@ -230,17 +233,17 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     """Returns the output index of each family quantile. Raises BadInput if the levels differ."""
     texts = _level_texts(names)
     start = int(texts[0]) if texts[0].isdecimal() else 0
-    is_counting = texts == [str(start + index) for index in range(len(names))]
-    if is_counting and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
+    is_sequential = texts == [str(start + index) for index in range(len(names))]
+    if is_sequential and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
         return ()
     if any(texts.count(text) > 1 for text in texts if text):  # lower_0.8, upper_0.8
         return ()
-    family = [round(float(name), 6) for name in answer.names]
-    readings = [[_level(text, read) for text in texts] for read in _LEVEL_PARSERS]
-    for levels in readings:
-        if all(levels.count(level) == 1 for level in family):
-            return tuple(map(levels.index, family))
-    if all(set(levels) - {None, *family} for levels in readings):
+    family_levels = [round(float(name), 6) for name in answer.names]
+    candidates = [[_level(text, parse) for text in texts] for parse in _LEVEL_PARSERS]
+    for levels in candidates:
+        if all(levels.count(level) == 1 for level in family_levels):
+            return tuple(map(levels.index, family_levels))
+    if all(set(levels) - {None, *family_levels} for levels in candidates):
         raise BadInput(
             f"the model predicts the quantiles {join_names(names)}, but the family has "
             f"{join_names(answer.names)}",
@@ -250,7 +253,7 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
 
 
 def _level_texts(names: Sequence[str]) -> list[str]:
-    """The digits of the level in each name; "" if it has none."""
+    """Extracts the quantile level from each name as a string, or "" if there is none."""
     texts = [_level_text(name) for name in names]
     # Any numbers are percentiles if they lie around the median, as in price_25 and price_75.
     numbers = ["".join(re.findall(r"\d+", name)[-1:]) for name in names]
@@ -267,8 +270,8 @@ def _level_text(name: str) -> str:
     return match[match.lastindex or 0] if match else "0.5" if "median" in _words(name) else ""
 
 
-def _level(text: str, read: Callable[[str], float]) -> float | None:
+def _level(text: str, parse: Callable[[str], float]) -> float | None:
     if not text:
         return None
-    level = read(text) if text.isdecimal() else float(text)
+    level = parse(text) if text.isdecimal() else float(text)
     return round(level / 100 if level >= 1 and not text.isdecimal() else level, 6)

@@ -72,7 +72,7 @@ class Package:
 
     @contextmanager
     def sharing(self, runtime: Runtime) -> Iterator[None]:
-        """Lets ``shared_runtime`` return this runtime until the block ends, and then closes it."""
+        """Shares a runtime through ``shared_runtime``, and closes it on exit."""
         self._shared.append(runtime)
         try:
             yield
@@ -80,7 +80,10 @@ class Package:
             self._shared.pop().close()
 
     def shared_runtime(self) -> Runtime:
-        """A runtime that the caller must not close. Starting a model's process takes seconds."""
+        """Returns the shared runtime, or opens one if none is shared. Do not close it.
+
+        Sharing avoids starting another model process, which takes seconds.
+        """
         return self._shared[-1] if self._shared else self.open_runtime()
 
     def samples(self) -> pa.Table:
@@ -88,7 +91,7 @@ class Package:
         return read_samples(self.path)
 
     def baseline(self) -> Baseline:
-        """The histograms of the training data."""
+        """Loads the training histograms used for drift monitoring."""
         return baseline_of(read_json(self.path / BASELINE))
 
     def warm(self, runtime: Runtime) -> Matrix:
@@ -121,18 +124,18 @@ def load_package(path: Path, expect_digest: str) -> Package:
             "Restore it from a backup, or train the model again. It was not loaded.",
         )
     manifest = manifest_of(read_json(path / MANIFEST))
-    table = compiler_for(manifest.framework)(manifest.plan, manifest.columns)
+    prepare_table = compiler_for(manifest.framework)(manifest.plan, manifest.columns)
     if manifest.framework == "python":
-        rows = compile_value_rows(manifest.plan, manifest.columns)
-        many = one_by_one(rows)
+        prepare_rows = compile_value_rows(manifest.plan, manifest.columns)
+        prepare_many = one_by_one(prepare_rows)
     else:
-        rows = compile_rows(manifest.plan, manifest.columns)
-        many = compile_many(manifest.plan, manifest.columns, rows)
+        prepare_rows = compile_rows(manifest.plan, manifest.columns)
+        prepare_many = compile_many(manifest.plan, manifest.columns, prepare_rows)
     if any(column.conversion for column in manifest.columns):
-        table = with_table_checks(manifest.plan, manifest.columns, table)
-        rows = with_row_checks(manifest.plan, manifest.columns, rows)
-        many = one_by_one(rows)
-    return Package(path, digest, manifest, rows, table, many)
+        prepare_table = with_table_checks(manifest.plan, manifest.columns, prepare_table)
+        prepare_rows = with_row_checks(manifest.plan, manifest.columns, prepare_rows)
+        prepare_many = one_by_one(prepare_rows)
+    return Package(path, digest, manifest, prepare_rows, prepare_table, prepare_many)
 
 
 def compiler_for(

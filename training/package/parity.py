@@ -53,11 +53,13 @@ def decide_parity(
     native, arrays = (open_runtime(each, folder) for each in (kind, "trees"))
 
     def compare(rows: Matrix) -> Parity:
-        largest = difference(native.predict(rows), arrays.predict(rows), forest.transform)
-        if largest <= TOLERANCE:
-            return Parity("trees", len(rows), largest)
-        finite = largest if np.isfinite(largest) else None
-        return Parity(kind, len(rows), finite, f"the arrays of its trees differ by {largest:.2g}")
+        max_difference = difference(native.predict(rows), arrays.predict(rows), forest.transform)
+        if max_difference <= TOLERANCE:
+            return Parity("trees", len(rows), max_difference)
+        finite = max_difference if np.isfinite(max_difference) else None
+        return Parity(
+            kind, len(rows), finite, f"the arrays of its trees differ by {max_difference:.2g}"
+        )
 
     # The result is part of a package's digest, so the stricter check is recorded only if it
     # fails. Otherwise versions of earlier releases could not be rebuilt.
@@ -65,8 +67,8 @@ def decide_parity(
     extra = np.concatenate(
         [with_edge_cases(samples, sizes), _threshold_rows(forest, samples, sizes)]
     )
-    if parity.served == "trees" and (stricter := compare(extra)).served != "trees":
-        parity = stricter
+    if parity.served == "trees" and (strict_parity := compare(extra)).served != "trees":
+        parity = strict_parity
     if parity.served != "trees":
         trees.unlink()
     return parity
@@ -80,28 +82,27 @@ def check_parity(
     answer: Answer = PROBABILITY,
     runtime: Runtime | None = None,
 ) -> Parity:
-    """Compares the scores of a model that needs no conversion with those of its trainer.
+    """Checks that an unconverted model reproduces the scores computed in training.
 
     Pass ``runtime`` to reuse a loaded model. Raises DamagedData if the scores differ.
     """
     if expected is None:
         return Parity(kind, 0, None, "the trainer's scores are not known")
     scores = (runtime or open_runtime(kind, folder, answer)).predict(rows)
-    largest = difference(answer.sort_quantiles(expected), scores)
-    if largest > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
+    max_difference = difference(answer.sort_quantiles(expected), scores)
+    if max_difference > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
         raise DamagedData(
-            f"the scores of {kind} differ from the trainer's by {largest:.2g}",
+            f"the scores of {kind} differ from the trainer's by {max_difference:.2g}",
             "Check that all parts of the model are saved.",
         )
-    return Parity(kind, len(rows), largest)
+    return Parity(kind, len(rows), max_difference)
 
 
 def difference(a: Floats, b: Floats, transform: str = "none") -> float:
-    """The largest difference between two score vectors, relative for scores above 1.
+    """Returns the largest difference between two score arrays, relative for scores above 1.
 
-    Where scores are the exponential of a sum, an error of the sum is a relative error of the score.
-    The sum has float32's precision, which is relative to its size. So the differences of such
-    scores are also relative to their logarithm, if that is above 1.
+    With the ``exp`` transform, the difference is also divided by the score's logarithm if that
+    exceeds 1, because float32 rounding error grows with the raw sum.
     """
     if a.shape != b.shape or not (np.isfinite(a).all() and np.isfinite(b).all()):
         return float("inf")
@@ -116,12 +117,12 @@ def with_edge_cases(samples: Matrix, categories: Sequence[int] = (), count: int 
 
     Categorical columns get only valid codes or NaN. The default count covers every category.
     """
-    random = np.random.default_rng(0)
+    rng = np.random.default_rng(0)
     count = count or max([_EDGE_CASE_ROWS, *(size + 1 for size in categories)])
     rows = np.resize(samples, (count, samples.shape[1])).copy()
     for column in rows.T:
-        random.shuffle(column)
-    rows[random.random(rows.shape) < 0.2] = np.nan
+        rng.shuffle(column)
+    rows[rng.random(rows.shape) < 0.2] = np.nan
     extremes = np.array([np.nan, 0.0, -1.0, 1.0, 3e38, -3e38], dtype=np.float32)
     constant = np.repeat(extremes[:, None], samples.shape[1], axis=1)
     for index, size in enumerate(categories):
@@ -132,7 +133,7 @@ def with_edge_cases(samples: Matrix, categories: Sequence[int] = (), count: int 
 
 
 def _threshold_rows(forest: Forest, samples: Matrix, categories: Sequence[int]) -> Matrix:
-    """Samples in which one number is at the threshold of a split, or just below it."""
+    """Builds test rows with values at and just below the split thresholds."""
     nodes = np.flatnonzero((forest.left != LEAF) & np.isfinite(forest.split))
     nodes = nodes[(np.asarray(categories)[forest.column[nodes]] == 0)]
     nodes = np.random.default_rng(0).permutation(nodes)[:_EDGE_CASE_ROWS]

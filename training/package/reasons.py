@@ -15,7 +15,7 @@ _REPLACEMENTS = {"map::at": "a part of it is missing"}
 
 
 def reason(error: BaseException) -> str:
-    """The first line of an error's message, without positions in the library's source."""
+    """Returns the first line of an error message, with source locations removed."""
     if isinstance(error, MemoryError):
         return "it needs more memory than the model limit allows"
     first_line = str(error).strip().partition("\n")[0]

@@ -18,7 +18,7 @@ FILE = "samples.arrow"
 
 
 def write_samples(folder: Path, outputs: pa.Table, scores: Floats) -> None:
-    """Writes the rows, with the scores as column ``prediction``: a number or a list of them."""
+    """Writes a package's sample rows, with their scores in a ``prediction`` column."""
     kind = pa.float64() if scores.ndim == 1 else pa.list_(pa.float64(), scores.shape[1])
     table = outputs.append_column(PREDICTION, pa.array(scores.tolist(), kind))
     with pa.OSFile(str(folder / FILE), "wb") as file, pa.ipc.new_file(file, table.schema) as writer:
@@ -26,7 +26,7 @@ def write_samples(folder: Path, outputs: pa.Table, scores: Floats) -> None:
 
 
 def read_samples(folder: Path) -> pa.Table:
-    """Reads the rows with their ``prediction``. Raises DamagedData if that fails."""
+    """Reads a package's sample rows. Raises DamagedData if the file is unreadable."""
     try:
         with pa.OSFile(str(folder / FILE), "rb") as file:
             return pa.ipc.open_file(file).read_all()
@@ -35,7 +35,7 @@ def read_samples(folder: Path) -> pa.Table:
 
 
 def scores_of(samples: pa.Table) -> Floats:
-    """The recorded scores, in the shape in which the runtime returned them."""
+    """Returns the samples' recorded scores in the runtime's output shape."""
     return np.array(samples.column(PREDICTION).to_pylist(), dtype=np.float64)
 
 
@@ -46,7 +46,7 @@ def outputs_of(plan: ServicePlan, table: pa.Table) -> pa.Table:
 
 
 def rows_of(plan: ServicePlan, table: pa.Table) -> list[tuple[object, ...]]:
-    """Converts a table to rows of Python values, as in serving, with times as UTC µs."""
+    """Converts a table to Python rows as used in serving, with timestamps in UTC µs."""
     columns = [_values(table.column(o.column), o.dtype) for o in plan.outputs]
     return list(zip(*columns, strict=True))
 

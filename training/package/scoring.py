@@ -1,4 +1,4 @@
-"""Scores a table with a package, and explains a failure."""
+"""Batch scoring with diagnostics for failed predictions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.training.package.runtimes.port import Runtime
 
 
 def score_table(name: str, package: Package, runtime: Runtime, table: pa.Table) -> Floats:
-    """The scores of rows with features. Raises a TondoError if the model ``name`` fails."""
+    """Scores a feature table. On failure, raises a TondoError that mentions ``name``."""
     matrix = package.prepare_table(table)
     try:
         return runtime.predict(matrix)

@@ -28,9 +28,11 @@ def sides_of(content: PackageContent, model: Path) -> dict[str, PackageContent]:
     towers = read_architecture(model) if content.framework == "torch" else None
     if towers is None or towers.module != "towers":
         return {}
-    items = towers.arguments["items"]
-    others = [index for index in range(towers.arguments["columns"]) if index not in items]
-    sides = zip(SIDES, (others, items), strict=True)
+    item_indexes = towers.arguments["items"]
+    query_indexes = [
+        index for index in range(towers.arguments["columns"]) if index not in item_indexes
+    ]
+    sides = zip(SIDES, (query_indexes, item_indexes), strict=True)
     return {side: _side(content, model, towers, side, indexes) for side, indexes in sides}
 
 

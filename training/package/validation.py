@@ -25,7 +25,7 @@ from tondo.training.package.samples import rows_of, scores_of
 
 @dataclass(frozen=True, slots=True)
 class Validation:
-    """The number of sample rows compared, and the largest difference.
+    """A validation result: the number of rows compared and the largest score difference.
 
     ``resident_bytes`` is the memory that the loaded model takes.
     """
@@ -49,8 +49,8 @@ def validate_in_child(path: Path, digest: str, *, timeout: float = CHILD_TIMEOUT
         raise DamagedData(
             f"the package at {path} failed its validation: {error.what}",
             error.hint
-            or "Train the model again. If that does not help, compare the versions of the "
-            "libraries.",
+            or "Train the model again. If the problem persists, check for mismatched library "
+            "versions.",
         ) from None
     return Validation(**orjson.loads(output))
 
@@ -65,14 +65,15 @@ def compare_samples(path: Path, digest: str) -> Validation:
             check_structure(kind, path / name, len(input_names(package.manifest.columns)))
     samples, runtime = package.samples(), package.open_runtime()
     expected = package.manifest.answer.sort_quantiles(scores_of(samples))
-    by_row = runtime.predict(package.prepare(rows_of(package.plan, samples)))
-    by_table = runtime.predict(package.prepare_table(samples))
-    largest = max(
-        difference_from_recorded(expected, by_row), difference_from_recorded(expected, by_table)
+    row_scores = runtime.predict(package.prepare(rows_of(package.plan, samples)))
+    table_scores = runtime.predict(package.prepare_table(samples))
+    max_difference = max(
+        difference_from_recorded(expected, row_scores),
+        difference_from_recorded(expected, table_scores),
     )
-    if largest > RECORDED_TOLERANCE:
-        raise DamagedData(f"predictions differ from those recorded by {largest:.2g}")
-    return Validation(len(expected), largest, resident_bytes(package))
+    if max_difference > RECORDED_TOLERANCE:
+        raise DamagedData(f"predictions differ from those recorded by {max_difference:.2g}")
+    return Validation(len(expected), max_difference, resident_bytes(package))
 
 
 def difference_from_recorded(recorded: Floats, scores: Floats) -> float:

@@ -36,13 +36,16 @@ from tondo.training.package.towers import sides_of
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PackageContent:
-    """The contents of a package.
+    """The data needed to write a model package.
 
-    ``model`` is the file that the framework's runtime reads. For XGBoost it is UBJSON, cut to the
-    best round and without feature names. ``answer`` says what its scores are. ``samples`` has the
-    service's output columns. ``reference`` has the histograms of the training rows. ``score_rows``
-    is a matrix that the model was not trained on; its scores are the baseline for drift of the
-    score. ``expected`` has the trainer's own scores of these rows, if it computed any.
+    Attributes:
+        model: The model file. For XGBoost, UBJSON truncated at the best round, without
+            feature names.
+        samples: Sample rows of service outputs.
+        reference: Histograms of the training features.
+        score_rows: Held-out rows whose scores form the baseline for prediction drift.
+        expected: The trainer's scores for ``score_rows``, if available.
+        answer: The kind and shape of the model's output.
     """
 
     family: str

@@ -19,7 +19,7 @@ _INTEGERS = dict(enumerate((f"{u}int{bits}" for bits in (8, 16, 32, 64) for u in
 
 
 def trees_of(learner: Learner) -> Any:
-    """The part of a model that has its trees and categories."""
+    """Returns the model section that contains the trees and categories."""
     booster = learner["gradient_booster"]
     return booster.get("gbtree", booster)["model"]
 
@@ -31,13 +31,13 @@ def scores_per_row(learner: Learner) -> int:
 
 
 def quantile_levels(learner: Learner) -> list[float]:
-    """The levels of a model's quantiles; empty for other objectives."""
+    """Returns a model's quantile levels, or [] for non-quantile objectives."""
     levels = learner["objective"].get("quantile_loss_param", {}).get("quantile_alpha", "[]")
     return [float(level) for level in levels.strip("[]()").split(",") if level.strip()]
 
 
 def category_splits(learner: Learner) -> set[int]:
-    """The inputs that the trees split by category."""
+    """Returns the indexes of the inputs used in categorical splits."""
     return {
         int(tree["split_indices"][node])
         for tree in trees_of(learner).get("trees", ())
@@ -61,8 +61,8 @@ def stored_categories(
             if texts is None:
                 name = (learner.get("feature_names") or {index: index})[index]
                 raise DamagedData(
-                    f"XGBoost cut off the category names of {name}, as it does if they are not "
-                    "ASCII, and the family's rows do not have the missing ones",
+                    f"XGBoost truncated the category names of {name} because they are not "
+                    "ASCII, and they cannot be recovered from the family's data",
                     "Encode the column with OrdinalEncoder in a scikit-learn pipeline, and import "
                     "that.",
                 )
@@ -73,17 +73,17 @@ def stored_categories(
 
 
 def category_dtype(learner: Learner, index: int) -> str | None:
-    """The type of an input's categories if they are integers, which new rows must have too."""
+    """Returns the NumPy type of an input's integer categories, or None for other types."""
     return _INTEGERS.get(trees_of(learner)["cats"]["enc"][index].get("type"))
 
 
 def _texts(
     content: bytes, offsets: Sequence[int], family: Callable[[], Sequence[object]]
 ) -> list[str] | None:
-    """Splits the names of categories; None if they cannot be recovered.
+    """Decodes stored category names, or returns None if they cannot be recovered.
 
-    XGBoost 3.2 counts characters in the offsets but stores only that many bytes, so the end of
-    non-ASCII names is lost. The family's texts complete them if there is only one way to do so.
+    XGBoost 3.2 computes offsets in characters but stores only that many bytes, which truncates
+    non-ASCII names. They are restored from the family's values if the match is unambiguous.
     """
     bounds = list(pairwise(offsets))
     by_bytes = [content[start:end].decode(errors="replace") for start, end in bounds]
@@ -113,7 +113,7 @@ def _texts(
 
 
 def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
-    """Changes a model to return these classes in this order; class 0 negates a binary model."""
+    """Reorders a model's classes in place. Selecting class 0 inverts a binary model."""
     params, model = learner["learner_model_param"], trees_of(learner)
     base = np.atleast_1d(orjson.loads(params["base_score"]))
     if len(indexes) > 1:

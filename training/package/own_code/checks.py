@@ -30,7 +30,7 @@ def reject_unusable_results() -> Iterator[None]:
 
 
 def check_not_classes(path: Path, answer: Answer, scores: Floats) -> None:
-    """Raises BadInput if MLflow returns a classifier's classes where a probability is needed."""
+    """Raises BadInput if an MLflow model returns class labels instead of probabilities."""
     is_mlflow = read_metadata(path)["class"] == "saved:Saved"
     if is_mlflow and answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
         raise BadInput(

@@ -18,7 +18,10 @@ _SEARCH_TIMEOUT_S = 10
 def failing_values(
     runtime: Runtime, columns: Sequence[MatrixColumn], rows: Matrix, samples: Matrix
 ) -> list[str]:
-    """Describes the values that make the first failing row fail. ``samples`` are rows that work."""
+    """Finds the first failing row by bisection and describes its offending values.
+
+    ``samples`` are rows that the model is known to accept.
+    """
     with suppress(ProcessEnded):
         while len(rows) > 1:
             half = len(rows) // 2
@@ -32,7 +35,10 @@ def failing_values(
 
 
 def failing_indexes(runtime: Runtime, values: dict[int, Any], samples: Matrix) -> Iterator[int]:
-    """The columns whose entry in ``values`` alone makes a sample fail. Raises ProcessEnded."""
+    """Yields the indexes of ``values`` that cause a failure when put into a valid row.
+
+    Raises ProcessEnded if the model process exits.
+    """
     if not len(samples) or _fails(runtime, samples[:1]):
         return
     deadline = time.monotonic() + _SEARCH_TIMEOUT_S

@@ -19,7 +19,7 @@ from tondo.training.package.runtimes.port import Runtime
 
 _ROWS, _SINGLE_ROWS, _MAX_MISSING_COLUMNS = 24, 4, 16
 _TOLERANCE = 1e-4
-"""Libraries that compute in float32 round differently for batches of another size."""
+"""The tolerance for float32 rounding, which varies with the batch size."""
 _INDEPENDENCE_HINT = (
     "Compute each prediction from its own row. Fit means, ranks and category codes in training, "
     "and read them in load."
@@ -42,18 +42,23 @@ def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
     # Missing values are often imputed from other rows, and the samples may have none. Code that
     # raises on missing values fails visibly, so it is not rejected here.
     with suppress(CodeFailed, ProcessEnded):
-        gaps = _with_missing_values(rows)
-        together = runtime.predict(np.concatenate([gaps, rows[:_ROWS]]))
-        for index in range(len(gaps)):
-            alone = slice(index, index + 1)
-            scenario = "when a row with a missing value is alone"
-            _compare(scenario, runtime.predict(gaps[alone]), together[alone], _INDEPENDENCE_HINT)
+        incomplete_rows = _with_missing_values(rows)
+        batch_scores = runtime.predict(np.concatenate([incomplete_rows, rows[:_ROWS]]))
+        for index in range(len(incomplete_rows)):
+            span = slice(index, index + 1)
+            scenario = "when a row with a missing value is scored alone"
+            _compare(
+                scenario,
+                runtime.predict(incomplete_rows[span]),
+                batch_scores[span],
+                _INDEPENDENCE_HINT,
+            )
 
 
 def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
     """Yields alternative batches of the rows as (description, indexes, failure hint)."""
     shuffled = np.random.default_rng(0).permutation(len(rows))
-    yield "when the rows come in another order", shuffled, _ORDER_HINT
+    yield "when the rows are shuffled", shuffled, _ORDER_HINT
     for index in shuffled[:_SINGLE_ROWS]:
         yield "when it is alone", np.array([index]), _INDEPENDENCE_HINT
     yield "among other rows", shuffled[-_ROWS:], _INDEPENDENCE_HINT
@@ -61,11 +66,11 @@ def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
 
 
 def _with_missing_values(rows: Matrix) -> Matrix:
-    """A row for each of the first columns, in which that column is missing."""
+    """Builds test rows that each have a missing value in a different column."""
     count = min(rows.shape[1], _MAX_MISSING_COLUMNS)
-    gaps: Matrix = rows[np.arange(count) % len(rows)]
-    gaps[np.arange(count), np.arange(count)] = None
-    return gaps
+    incomplete_rows: Matrix = rows[np.arange(count) % len(rows)]
+    incomplete_rows[np.arange(count), np.arange(count)] = None
+    return incomplete_rows
 
 
 def _compare(scenario: str, scores: Floats, expected: Floats, hint: str) -> None:

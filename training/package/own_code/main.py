@@ -30,9 +30,9 @@ ABOUT = "model.json"
 CODE, FILES = "code", "files"
 """The folders for a model's code and data files."""
 NUMBER = "number"
-"""The kind of a column whose values are numbers or bools."""
+"""The column kind for numeric and boolean values."""
 DECLARED = "declared"
-"""The kind of a column that keeps the type of its values. Only a check in training uses it."""
+"""The column kind that preserves value types. Used only by a training check."""
 BAD_RESULT_PREFIX = "predict returned"
 """The prefix of errors about a result with the wrong type, shape or names."""
 _POSITIVE = ("1.0", "true", "yes")
@@ -41,10 +41,10 @@ SIZES = struct.Struct("<QQ")
 
 
 def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
-    """The rows as a data frame, in which every missing value is NaN.
+    """Builds a model's input data frame, with NaN for missing values.
 
-    ``columns`` has the kind of each column; ``numbers`` is a float64 matrix of those that are
-    numbers, in their order.
+    ``columns`` maps column names to kinds. ``numbers`` is a float64 matrix of the numeric columns,
+    and ``others`` contains the remaining columns by name.
     """
     names = _index(*columns)
     if not others:
@@ -84,8 +84,8 @@ def receive(stream: IO[bytes]) -> tuple[Any, bytes] | None:
     sizes = stream.read(SIZES.size)
     if len(sizes) < SIZES.size:
         return None
-    text, content = SIZES.unpack(sizes)
-    return json.loads(stream.read(text)), stream.read(content)
+    header_size, payload_size = SIZES.unpack(sizes)
+    return json.loads(stream.read(header_size)), stream.read(payload_size)
 
 
 def _load_model(folder: Path, metadata: Mapping[str, Any]) -> Any:
@@ -169,10 +169,12 @@ class Predictor:
         row = int(differences.argmax())
         if differences[row]:
             span = slice(row, row + 1)
-            alone, _ = self._call_model(
+            single_score, _ = self._call_model(
                 numbers[span], {name: v[span] for name, v in others.items()}
             )
-            by_position, by_index = (np.abs(alone - each[span]).max() for each in (scores, aligned))
+            by_position, by_index = (
+                np.abs(single_score - each[span]).max() for each in (scores, aligned)
+            )
             self._follows_index = not by_position < by_index
 
     def _select_columns(self, columns: list[Any]) -> int | list[int]:
@@ -196,7 +198,10 @@ class Predictor:
 
 
 def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> list[int] | None:
-    """The columns to return if a model records none; None if a name contradicts its position."""
+    """Selects result columns for a model that has no configured outputs.
+
+    Returns their indexes, or None if the column names conflict with the expected order.
+    """
     all_indexes = list(range(len(columns)))
     if len(names) < 2:
         positive = [i for i, column in enumerate(columns) if _normalize_name(column) in _POSITIVE]
@@ -221,10 +226,10 @@ def _names(result: Any) -> list[str]:
 
 
 def _refuse_times(result: Any) -> None:
-    """Rejects times, which NumPy would convert to unitless numbers (and NaT to -9.2e18)."""
+    """Rejects datetimes and timedeltas, which NumPy would cast to unitless numbers."""
     dtypes = result.dtypes if isinstance(result, pd.DataFrame) else [getattr(result, "dtype", None)]
     if any(getattr(dtype, "kind", "") in ("m", "M") for dtype in dtypes):
-        raise ValueError("times and timedeltas have no unit as numbers; use total_seconds()")
+        raise ValueError("timestamps and timedeltas are not supported; use total_seconds()")
 
 
 def _to_pandas(result: Any) -> Any:

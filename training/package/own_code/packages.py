@@ -1,4 +1,4 @@
-"""Installs the packages that a model's code needs, once on each machine."""
+"""Installs a custom-code model's requirements into a per-machine cache."""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 class CodeFailed(Exception):
-    """A model's code raised an error. The message is that error, followed by its traceback."""
+    """An exception in a model's custom code. The message includes the traceback."""
 
     def __init__(self, trace: str) -> None:
         # The message follows the last frame, and may have several lines.
@@ -66,7 +66,7 @@ class ProcessInterrupted(ProcessEnded, Transient):
 
 
 class ModelProcess:
-    """A process that has loaded a model from a folder. Only one thread may use it."""
+    """A subprocess that runs a custom-code model. Not thread-safe."""
 
     def __init__(self, folder: Path, metadata: Mapping[str, Any]) -> None:
         """Starts the process. Raises CodeFailed or ProcessEnded if the model fails to load."""

@@ -22,7 +22,7 @@ class Quarantine:
         self._seen_at: dict[int, float] = {}
 
     def has_recent_exit(self, now: float) -> bool:
-        """Whether the process has ended recently, so that callers must not share a batch."""
+        """Returns whether the model process exited within the quarantine period."""
         return now - self._ended_at < _QUARANTINE_S
 
     def process_ended(self, callers: set[int], now: float) -> None:

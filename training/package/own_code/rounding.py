@@ -1,6 +1,6 @@
-"""Finds the integers that lose digits because a model's code gets all numbers as float64.
+"""Detects integers that lose precision when passed to custom code as float64.
 
-They get a warning instead of an error, since the code may ignore them or only need their size.
+This is a warning rather than an error, because the code may not need the exact values.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _EXACT = 2**53
 
 
 def rounded_in_rows(columns: Sequence[MatrixColumn], rows: FamilyRows) -> list[str]:
-    """The names of the columns in which float64 changes an integer of the family's rows."""
+    """Returns the integer columns whose sample values lose precision as float64."""
     names = []
     for column in columns:
         if rows.dtype(column) == "int":
@@ -30,7 +30,7 @@ def rounded_in_rows(columns: Sequence[MatrixColumn], rows: FamilyRows) -> list[s
 
 
 def rounded_in_matrix(matrix: Matrix, numbers: Floats, kinds: Mapping[str, str]) -> set[str]:
-    """The names of the columns in which ``split_kinds`` changed an integer to get ``numbers``."""
+    """Returns the columns that lost precision when ``matrix`` was cast to ``numbers``."""
     is_large = np.abs(numbers) >= _EXACT
     if not is_large.any():
         return set()
@@ -43,10 +43,10 @@ def rounded_in_matrix(matrix: Matrix, numbers: Floats, kinds: Mapping[str, str])
 
 
 def rounding_remark(names: Collection[str]) -> str:
-    """The warning about these columns; "" if there are none."""
+    """Returns a precision-loss warning for the columns, or "" if there are none."""
     remark = (
-        f"the model gets numbers as float64, which rounds the integers beyond 2**53 in "
-        f"{join_names(names)}; if every digit matters, as in an id, pass them as text "
+        f"the model receives numbers as float64, which rounds the integers beyond 2**53 in "
+        f"{join_names(names)}; if every digit matters, as in an ID, pass them as strings "
         "with cast(str) "
         "in columns= of model.py"
     )

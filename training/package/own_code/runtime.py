@@ -94,7 +94,7 @@ class OwnCodeRuntime(Runtime):
         return call.seconds
 
     def result_names(self) -> list[str]:
-        """The columns of the model's first result; empty if it has not returned one."""
+        """Returns the model's output column names, or [] before its first prediction."""
         return self._worker.process.result_names
 
     def _worker_for(self, caller: int) -> _ModelWorker:
@@ -116,7 +116,7 @@ class OwnCodeRuntime(Runtime):
     def trouble(self) -> str:
         """Summarizes recent failures of the model's code, or returns "" if there were none."""
         since = time.monotonic() - _RECENT_S
-        recent = [why for at, why in [*self._failures] if at > since]
+        recent = [reason for failed_at, reason in [*self._failures] if failed_at > since]
         if not recent:
             return ""
         return f"its code failed {len(recent)} times in {_RECENT_S // 60} minutes: {recent[-1]}"
@@ -208,7 +208,10 @@ class _ModelWorker:
         return calls
 
     def _batches(self, calls: Sequence[_Call]) -> Iterable[Sequence[_Call]]:
-        """Splits checks from requests and, after a recent crash, requests by caller."""
+        """Groups calls into batches, separating health checks from requests.
+
+        After a recent crash, each caller also gets a separate batch.
+        """
         is_separated = self._quarantine.has_recent_exit(time.monotonic())
         batches = defaultdict[int | None, list[_Call]](list)
         for call in calls:
@@ -245,7 +248,7 @@ class _ModelWorker:
             self._run_batch([call])
 
     def _scores(self, matrix: Matrix) -> tuple[Floats, float]:
-        """The scores, and the seconds that the process took."""
+        """Runs the model and returns its scores and the elapsed seconds."""
         self._restart_if_needed()
         started = time.perf_counter()
         try:
@@ -281,13 +284,13 @@ class _ModelWorker:
 
 def _drop_expired(calls: Sequence[_Call]) -> list[_Call]:
     """Fails calls whose deadline has passed, and returns the rest."""
-    awaited = []
+    live_calls = []
     for call in calls:
         if call.deadline.left():
-            awaited.append(call)
+            live_calls.append(call)
         else:
             call.scores.set_exception(_deadline_error())
-    return awaited
+    return live_calls
 
 
 def _deadline_error() -> DeadlinePassed:

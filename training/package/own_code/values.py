@@ -64,12 +64,12 @@ def _kind(expr: Expr, schema: Mapping[str, DType]) -> str:
 
 
 def compile_value_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
-    """Returns a function that converts rows of output values, in the plan's order."""
+    """Compiles a function that converts rows of service outputs to an object matrix."""
     return compile_row_converter(plan, columns, _matrix_of)
 
 
 def compile_value_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareTable:
-    """Returns a function that converts tables with the service's output columns."""
+    """Compiles a function that converts a table of service outputs to an object matrix."""
     schema = output_types(plan)
 
     def prepare(table: pa.Table) -> Matrix:

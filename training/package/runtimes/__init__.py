@@ -49,7 +49,7 @@ def open_runtime(kind: str, folder: Path, answer: Answer = PROBABILITY) -> Runti
 
 
 def foresee_runtime(folder: Path) -> None:
-    """Imports the library that a package needs in advance, if that takes seconds."""
+    """Preloads PyTorch, which takes seconds to import, if the package needs it."""
     if (folder / FILES["torch"]).exists():
         _load_torch()
 
@@ -105,7 +105,7 @@ def _load_torch() -> None:
 
 
 def _link() -> None:
-    """Links the libraries without the interpreter lock, which ctypes releases during a call."""
+    """Loads PyTorch's shared libraries through ctypes, which releases the GIL."""
     package = find_spec("torch")
     if package is None or package.origin is None or sys.platform != "linux":
         return

@@ -12,9 +12,9 @@ _TARGET_OPSET = 15
 
 
 def convert_to_onnx(native: Path, onnx: Path, columns: int) -> None:
-    """Writes the ONNX form of ``model.ubj``. Raises whatever error the converter raises.
+    """Converts an XGBoost model file to ONNX. Converter errors propagate.
 
-    The model must be cut to its best round and have no feature names.
+    The model must be truncated at its best round and have no feature names.
     """
     booster = xgboost.Booster(model_file=native)
     shape = [("features", FloatTensorType([None, columns]))]

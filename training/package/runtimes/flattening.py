@@ -1,4 +1,4 @@
-"""Converts the trees of any library to the arrays of TreesRuntime."""
+"""Flattens tree ensembles into the arrays that TreesRuntime reads."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def flatten(forest: Forest, columns: int) -> bytes:
 
 
 def _levels(forest: Forest) -> list[Ints]:
-    """The nodes of all trees by level, roots first; the two children of a node are adjacent."""
+    """Groups all nodes by depth, in breadth-first order with siblings adjacent."""
     levels = [forest.roots]
     while (inner := levels[-1][forest.left[levels[-1]] != LEAF]).size:
         levels.append(np.stack([forest.left[inner], forest.right[inner]], axis=1).ravel())
@@ -81,7 +81,7 @@ def _choices(forest: Forest, columns: int) -> tuple[dict[str, npt.NDArray[Any]],
 def _by_level(
     forest: Forest, order: Ints, columns: int, virtual: Mapping[int, int]
 ) -> dict[str, npt.NDArray[Any]]:
-    """The arrays of TreesRuntime, with the nodes in this order."""
+    """Builds the TreesRuntime arrays with the nodes in the given order."""
     index = np.empty(len(forest.left), dtype=np.int64)
     index[order] = np.arange(len(order))
     column = forest.column + columns * forest.missing_left

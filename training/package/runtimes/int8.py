@@ -34,8 +34,8 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
         """Applies the layer to a tensor of shape (…, inputs), preserving its dtype."""
         flat = rows.reshape(-1, rows.shape[-1]).float()
-        size = _row_scales(flat)
-        outputs = self._sums((flat / size).round_()) * size * self.scale.float()
+        scales = _row_scales(flat)
+        outputs = self._sums((flat / scales).round_()) * scales * self.scale.float()
         return (
             (outputs + self.bias.float()).reshape(*rows.shape[:-1], len(self.weight)).to(rows.dtype)
         )
@@ -84,46 +84,46 @@ class Int8Layer(torch.nn.Module):  # type: ignore[misc]
         self.norm1, self.norm2 = layer.norm1, layer.norm2
 
     def forward(self, vectors: torch.Tensor, src_key_padding_mask: torch.Tensor) -> torch.Tensor:
-        """The vectors after this layer; see ``torch.nn.TransformerEncoderLayer``."""
-        texts, tokens, width = vectors.shape
-        parts = self.asked(vectors).view(texts, tokens, 3, self.heads, width // self.heads)
+        """Applies the encoder layer; see ``torch.nn.TransformerEncoderLayer``."""
+        batch_size, tokens, width = vectors.shape
+        parts = self.asked(vectors).view(batch_size, tokens, 3, self.heads, width // self.heads)
         query, key, value = parts.permute(2, 0, 3, 1, 4)
         mask = ~src_key_padding_mask[:, None, None]
-        mixed = functional.scaled_dot_product_attention(query, key, value, attn_mask=mask)
-        vectors = self.norm1(vectors + self.told(mixed.transpose(1, 2).reshape(vectors.shape)))
+        attention = functional.scaled_dot_product_attention(query, key, value, attn_mask=mask)
+        vectors = self.norm1(vectors + self.told(attention.transpose(1, 2).reshape(vectors.shape)))
         return self.norm2(vectors + self.outer(functional.gelu(self.inner(vectors))))
 
 
 def with_int8(module: torch.nn.Module) -> int:
     """Quantizes a module's large layers in place, and returns how many were replaced."""
     count = 0
-    for name, part in module.named_children():
-        quantized = _quantize_layer(part)
+    for name, layer in module.named_children():
+        quantized = _quantize_layer(layer)
         if quantized is None:
-            count += with_int8(part)
+            count += with_int8(layer)
         else:
             setattr(module, name, quantized)
             count += 1
     return count
 
 
-def _quantize_layer(part: torch.nn.Module) -> torch.nn.Module | None:
+def _quantize_layer(layer: torch.nn.Module) -> torch.nn.Module | None:
     """Returns an int8 version of a layer, or None if it is small or unsupported."""
-    if sum(each.numel() for each in part.parameters()) < MIN_INT8_WEIGHTS:
+    if sum(each.numel() for each in layer.parameters()) < MIN_INT8_WEIGHTS:
         return None
-    if isinstance(part, torch.nn.TransformerEncoderLayer):
-        return Int8Layer(part)
-    if isinstance(part, torch.nn.Embedding):
-        return Int8Embedding(part.weight)
-    if isinstance(part, torch.nn.Linear) and part.bias is not None:
-        return Int8Linear(part.weight, part.bias)
+    if isinstance(layer, torch.nn.TransformerEncoderLayer):
+        return Int8Layer(layer)
+    if isinstance(layer, torch.nn.Embedding):
+        return Int8Embedding(layer.weight)
+    if isinstance(layer, torch.nn.Linear) and layer.bias is not None:
+        return Int8Linear(layer.weight, layer.bias)
     return None
 
 
 def _quantize(weight: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
     """Returns int8 weights and each row's scale."""
-    size = _row_scales(weight)
-    return (weight / size).round().to(torch.int8), size[:, 0]
+    scales = _row_scales(weight)
+    return (weight / scales).round().to(torch.int8), scales[:, 0]
 
 
 def _row_scales(rows: torch.Tensor) -> torch.Tensor:

@@ -1,4 +1,4 @@
-"""Scores rows with LightGBM: for models that do not convert exactly, and for comparison."""
+"""The native LightGBM runtime, used for parity checks and for trees that cannot be flattened."""
 
 from __future__ import annotations
 

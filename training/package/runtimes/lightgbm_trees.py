@@ -1,4 +1,4 @@
-"""Reads the trees of a LightGBM model file as data, without LightGBM."""
+"""Parses the trees in a LightGBM model file without importing LightGBM."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ TRANSFORM_OF = {
 _BY_CATEGORY, _MISSING_LEFT = 1, 2
 _ZERO_IS_MISSING, _NAN_IS_MISSING = 1, 2
 _ZERO = np.float32(1e-35)
-"""LightGBM reads numbers up to this size as 0, and splits at it to separate 0 from the others."""
+"""LightGBM's zero threshold: values up to this magnitude are treated as 0."""
 _WORD_BITS = 32
-"""The number of categories in each word of a set."""
+"""The word size of a category bitset."""
 Section = dict[str, str]
 
 
@@ -151,7 +151,7 @@ def _child_indexes(children: Ints, inner: int) -> Ints:
 
 
 def _less_than(threshold: Floats) -> Floats32:
-    """The smallest float32 above each threshold: ``x <= threshold`` means that x is less."""
+    """Converts ``x <= threshold`` splits to equivalent float32 ``x < split`` values."""
     with np.errstate(over="ignore"):  # a split of missing values from all others is at 1e300
         split = threshold.astype(np.float32)
         is_above = (split > threshold) | (split == -_ZERO)

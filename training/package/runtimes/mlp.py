@@ -54,12 +54,12 @@ class Mlp(Network):
         self.layers = torch.nn.Sequential(*layers, torch.nn.Linear(widths[-1], outputs))
 
     def scale(self, center: torch.Tensor, spread: torch.Tensor) -> None:
-        """Sets the scaling of the columns."""
+        """Sets the mean and standard deviation used to standardize each column."""
         self.center.copy_(center)
         self.spread.copy_(spread)
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
-        """The output of the layers: log-odds, or the standardized label."""
+        """Returns the last layer's output: logits or standardized predictions."""
         return self._output(self.inputs(rows))
 
     def ahead(self, rows: torch.Tensor) -> torch.Tensor:
@@ -107,13 +107,13 @@ class Tower(Mlp):
         self.direct = torch.nn.Linear(self.layers[0].in_features, outputs, bias=False)
 
     def forward(self, rows: torch.Tensor) -> torch.Tensor:
-        """The vector of each row, of shape (rows, outputs)."""
+        """Returns unit-length embeddings of shape (rows, outputs)."""
         inputs = self.inputs(rows)
         return normalize(self.layers(inputs) + self.direct(inputs), dim=1)
 
 
 class Towers(Network):
-    """Scores pairs by the cosine of the angle between the query's vector and the item's.
+    """A two-tower network that scores query-item pairs by cosine similarity.
 
     ``items`` are the item's column indexes. ``query`` and ``item`` are the arguments of each
     Tower. A positive scale and a bias, both trained, turn the cosine into log-odds.
@@ -135,15 +135,15 @@ class Towers(Network):
         self.bias = torch.nn.Parameter(torch.tensor(0.0))
 
     def scale(self, center: torch.Tensor, spread: torch.Tensor) -> None:
-        """Sets the scaling of the columns."""
+        """Sets the mean and standard deviation used to standardize both towers' columns."""
         self.query.scale(center[self._others], spread[self._others])
         self.item.scale(center[self._items], spread[self._items])
 
     def vectors(self, rows: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
-        """The vectors of each row's query and item."""
+        """Returns each row's query and item embeddings."""
         return self.query(rows[:, self._others]), self.item(rows[:, self._items])
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
-        """The scaled cosine of each pair."""
+        """Returns each pair's logit: the scaled cosine similarity plus a bias."""
         query, item = self.vectors(rows)
         return self.log_scale.exp() * (query * item).sum(1) + self.bias

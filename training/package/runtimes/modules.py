@@ -1,7 +1,7 @@
-"""The PyTorch module classes that a model package may name.
+"""The registry of PyTorch module classes that packages can reference.
 
-A model package has tensors, never code. Its class is built in, or comes from an installed
-distribution with an entry point in the group ``tondo.modules``.
+A PyTorch package contains only tensors. Its module class must be built in or registered under the
+``tondo.modules`` entry point group.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _BUILT_IN = {
 
 
 def module_class(name: str) -> type[torch.nn.Module]:
-    """The module class of that name. Raises DamagedData if it is neither built in nor installed."""
+    """Looks up a built-in or plugin module class. Raises DamagedData if not found."""
     plugins = {point.name: point for point in entry_points(group=GROUP)}
     if name in _BUILT_IN:
         return _BUILT_IN[name]

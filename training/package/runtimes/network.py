@@ -27,7 +27,7 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         return torch.sigmoid(raw) if raw.dim() == 1 else torch.softmax(raw, 1)
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
-        """The output of the last layer: log-odds, or standardized labels."""
+        """Returns the last layer's output: logits or standardized predictions."""
         raise NotImplementedError
 
     def ahead(self, rows: torch.Tensor) -> torch.Tensor:

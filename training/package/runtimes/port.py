@@ -10,13 +10,13 @@ from tondo.training.package.arrays import Floats, Matrix
 
 
 class Runtime(Protocol):
-    """A loaded model. Thread-safe; it computes in the calling thread, unless it ``is_apart``."""
+    """A loaded, thread-safe model. Runs in the calling thread unless ``is_apart`` is set."""
 
     is_apart: bool = False
     """Whether the model runs in a separate process while the calling thread waits."""
 
     def predict(self, matrix: Matrix) -> Floats:
-        """The scores of rows, in the shape of the model's ``Answer``: (rows,) or (rows, parts)."""
+        """Scores a batch and returns an array of shape (rows,) or (rows, outputs)."""
         ...
 
     def check(self, matrix: Matrix) -> float:
@@ -34,7 +34,7 @@ class Runtime(Protocol):
         return ""
 
     def close(self) -> None:
-        """Frees the model, which cannot predict afterwards."""
+        """Releases the model. The runtime cannot be used afterward."""
         self.__dict__.clear()
 
 

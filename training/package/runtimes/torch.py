@@ -1,4 +1,4 @@
-"""Scores rows with PyTorch: an allowed module with the tensors of a safetensors file."""
+"""The PyTorch runtime, which loads safetensors weights into a registered module class."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ class TorchRuntime(Runtime):
 def load_module(path: Path) -> torch.nn.Module:
     """Loads a module and its weights from a safetensors file.
 
-    The module is created without memory and then takes over the tensors of the file, so that its
-    arguments cannot allocate more than the file has. Raises DamagedData if they do not fit.
+    The module is created on the meta device, so untrusted arguments cannot cause large allocations.
+    Raises DamagedData if the weights do not match the module.
     """
     architecture = read_architecture(path)
     kind = module_class(architecture.module)

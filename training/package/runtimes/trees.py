@@ -28,7 +28,7 @@ _BATCH_SIZE = 1 << 16
 
 
 def open_trees(path: Path) -> Runtime:
-    """The fastest runtime for ``trees.safetensors`` that this installation has."""
+    """Loads flattened trees with the native extension, falling back to NumPy."""
     return TreesRuntime(path) if native is None else CompiledTrees(path)
 
 
@@ -58,7 +58,7 @@ class CompiledTrees(Runtime):
 
 
 class TreesRuntime(Runtime):
-    """Reads ``trees.safetensors``, whose arrays have one entry per node.
+    """A NumPy runtime for flattened trees, stored as arrays with one entry per node.
 
     Roots come first. If ``column`` is less than ``split``, the next node is ``left``, else the node
     after it. A leaf leads to itself and has a ``score``.
@@ -80,7 +80,10 @@ class TreesRuntime(Runtime):
         if len(matrix) == 1:
             return self._scores(compared_values(matrix, self._choices)[0], self._roots)[None]
         rows = max(_BATCH_SIZE // len(self._roots), 1)
-        parts = [self._many(matrix[at : at + rows]) for at in range(0, max(len(matrix), 1), rows)]
+        parts = [
+            self._many(matrix[start : start + rows])
+            for start in range(0, max(len(matrix), 1), rows)
+        ]
         return np.concatenate(parts)
 
     def _many(self, matrix: Floats32) -> Floats:
@@ -89,15 +92,15 @@ class TreesRuntime(Runtime):
         start = np.broadcast_to(self._roots, (rows, len(self._roots)))
         return self._scores(values.ravel(), start, np.arange(0, rows * width, width)[:, None])
 
-    def _scores(self, values: Floats32, node: Ints, row: Ints | None = None) -> Floats:
+    def _scores(self, values: Floats32, node: Ints, row_offsets: Ints | None = None) -> Floats:
         """Traverses the trees from ``node`` to the leaves, and adds up the scores.
 
-        With several rows, ``row`` is where each begins in ``values``.
+        With several rows, ``row_offsets`` is where each begins in ``values``.
         """
         for _ in range(self._depth):
             column = self._column[node]
-            if row is not None:
-                column += row
+            if row_offsets is not None:
+                column += row_offsets
             node = self._left[node] + (values[column] >= self._split[node])
         scores = self._score[node].reshape(
             *node.shape[:-1], self._parts, node.shape[-1] // self._parts
@@ -106,8 +109,8 @@ class TreesRuntime(Runtime):
         # differently.
         scores[..., 0] += self._base
         total = np.add.accumulate(scores, axis=-1)[..., -1]
-        answer = _apply_transform(total if self._parts > 1 else total[..., 0], self._transform)
-        return np.asarray(answer, dtype=np.float64)
+        predictions = _apply_transform(total if self._parts > 1 else total[..., 0], self._transform)
+        return np.asarray(predictions, dtype=np.float64)
 
 
 def _choices_of(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]]]:
@@ -119,10 +122,11 @@ def _choices_of(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]
 def compared_values(
     matrix: Floats32, choices: list[tuple[int, npt.NDArray[np.uint8]]] | None = None
 ) -> Floats32:
-    """The values that nodes compare: every column twice, -inf for the leaves, and the choices.
+    """Expands an input matrix into the values that tree nodes compare with their thresholds.
 
-    Missing values are +inf in the first copy and -inf in the second. Nodes that send missing values
-    to the left read the second copy. A choice is 1 if the row's category goes right.
+    The result contains two copies of the columns, a -inf column for leaves, and one column per
+    categorical split (1 means go right). Missing values are +inf in the first copy and -inf in the
+    second, so nodes that send them left read the second copy.
     """
     rows, columns = matrix.shape
     end = 2 * columns + 1
@@ -150,6 +154,6 @@ def _apply_transform(total: Floats32, name: str) -> Floats32:
 
 
 def _logistic(total: Floats32) -> Floats32:
-    """The logistic function with the rounding of ONNX Runtime."""
+    """Computes the sigmoid with the same rounding as ONNX Runtime."""
     probability = _ONE / (_ONE + np.exp((-abs(total)).astype(np.float64)).astype(np.float32))
     return abs((total < 0) - probability)

@@ -1,4 +1,4 @@
-"""Scores rows with XGBoost: for models that do not convert exactly, and for comparison."""
+"""The native XGBoost runtime, used for parity checks and for trees that cannot be flattened."""
 
 from __future__ import annotations
 
@@ -70,10 +70,10 @@ def transform_of(path: Path) -> str:
 
 
 def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
-    """Returns each input's SHAP value for each output, followed by the base value.
+    """Returns SHAP values of shape (rows, outputs, inputs + 1), with the base value last.
 
-    They have shape (rows, parts, inputs + 1) and add up to the score before its transformation.
-    None if XGBoost cannot compute them, as for trees with several numbers in a leaf.
+    The values sum to the raw margin. Returns None if XGBoost cannot compute them, e.g. for
+    multi-output trees.
     """
     booster = xgboost.Booster({"nthread": 1}, model_file=path)
     types = ["c" if size else "q" for size in categories]

@@ -1,4 +1,4 @@
-"""Reads the trees of an XGBoost model as data, without XGBoost."""
+"""Parses the trees in an XGBoost model without importing XGBoost."""
 
 from __future__ import annotations
 

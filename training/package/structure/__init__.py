@@ -1,4 +1,4 @@
-"""Checks model files as plain data, before the library that runs them loads them."""
+"""Validates the structure of model files before a native library loads them."""
 
 from __future__ import annotations
 

@@ -22,13 +22,13 @@ _NODE_FIELDS = (
     *("default_left", "base_weights", "loss_changes", "sum_hessian", "split_type"),
 )
 _LARGEST_CATEGORY = 1 << 24
-"""Larger numbers are not exact as float32, in which XGBoost keeps categories."""
+"""The category code limit. XGBoost stores codes as float32, which is exact up to here."""
 _ROOT = 2**31 - 1
-"""The parent of a root."""
+"""The sentinel parent index of a root node."""
 
 
 def check_booster(model: Mapping[str, Any], columns: int) -> None:
-    """Raises DamagedData unless a model is valid, for ``columns`` columns."""
+    """Raises DamagedData unless the model is a valid booster with ``columns`` inputs."""
     learner = model["learner"]
     parts = _validate_learner(learner["learner_model_param"], columns)
     booster = learner["gradient_booster"]
@@ -91,7 +91,7 @@ def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
 
 
 def _global_indexes(children: Ints, start: Ints, end: Ints) -> Ints:
-    """Converts indexes of children in their own tree to indexes among the nodes of all trees."""
+    """Converts per-tree child indexes to ensemble-wide node indexes."""
     indexes = np.where(children == LEAF, LEAF, children + start)
     if ((indexes != LEAF) & ((indexes < start) | (indexes >= end))).any():
         raise DamagedData("a tree node has a child that does not exist")
@@ -130,7 +130,7 @@ def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
 def _ints(data: Mapping[str, Any], name: str) -> Ints:
     array = np.asarray(data[name])
     if array.ndim != 1 or (array.size and array.dtype.kind not in "biu"):
-        raise DamagedData(f"{name} has values that are not integers")
+        raise DamagedData(f"{name} must contain only integers")
     return array.astype(np.int64)
 
 

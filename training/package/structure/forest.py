@@ -1,4 +1,4 @@
-"""Checks trees that are given as two arrays of children."""
+"""Validates trees represented as arrays of left and right child indexes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
 
 LEAF = -1
-"""Both children of a leaf have this value."""
+"""The sentinel child index that marks a leaf."""
 
 
 def count_reached(left: Ints, right: Ints, roots: Ints) -> int:
@@ -33,7 +33,7 @@ def count_reached(left: Ints, right: Ints, roots: Ints) -> int:
 
 
 def check_splits(left: Ints, column: Ints, columns: int) -> None:
-    """Raises DamagedData if an inner node reads a column that the matrix does not have."""
+    """Raises DamagedData if a split's column index is out of range."""
     indexes = column[left != LEAF]
     if indexes.size and not (indexes.min() >= 0 and indexes.max() < columns):
         invalid = int(indexes.max() if indexes.max() >= columns else indexes.min())

@@ -1,7 +1,7 @@
-"""Checks that an ONNX model is self-contained, without loops, and no larger than its file.
+"""Checks that an ONNX model is self-contained and has bounded time and memory use.
 
-Only operators whose results are about as large as their inputs are allowed. With a loop, or a
-tensor of any shape, a single row could block a replica.
+Loops and operators that can create arbitrarily large tensors are rejected, because a single row
+could then block a replica.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ _ID_LIMIT = 1 << 31
 
 
 def check_onnx(content: bytes, columns: int) -> None:
-    """Raises DamagedData if a model is damaged, or could do more than score rows."""
+    """Raises DamagedData if an ONNX model is corrupt or uses disallowed features."""
     try:
         model = onnx.load_model_from_string(content)
     except DecodeError as error:
         raise DamagedData("it is truncated or not an ONNX model") from error
     if model.functions or model.training_info or not model.graph.node:
-        raise DamagedData("it has functions, a training graph, or no operators")
+        raise DamagedData("it must contain operators, and no functions or training graph")
     _check_input(model.graph, columns)
     for tensor in _tensors(model.graph):
         _check_tensor(tensor)
@@ -61,12 +61,12 @@ def check_onnx(content: bytes, columns: int) -> None:
 
 def _widths(model: Any, columns: int) -> dict[str, int]:
     """Returns the column count of each tensor whose shape can be inferred."""
-    bare = onnx.ModelProto()
-    bare.CopyFrom(model)
-    del bare.graph.value_info[:]  # do not trust the shapes that the file declares
-    bare.graph.input[0].type.tensor_type.shape.dim[1].dim_value = columns
+    model_copy = onnx.ModelProto()
+    model_copy.CopyFrom(model)
+    del model_copy.graph.value_info[:]  # do not trust the shapes that the file declares
+    model_copy.graph.input[0].type.tensor_type.shape.dim[1].dim_value = columns
     try:
-        inferred = onnx.shape_inference.infer_shapes(bare, data_prop=True)
+        inferred = onnx.shape_inference.infer_shapes(model_copy, data_prop=True)
     except (onnx.shape_inference.InferenceError, RuntimeError) as error:
         raise DamagedData(f"shape inference failed: {reason(error)}") from error
     values = (*inferred.graph.input, *inferred.graph.value_info)
@@ -92,11 +92,11 @@ def _check_input(graph: Any, columns: int) -> None:
 def _tensors(graph: Any) -> Iterator[Any]:
     yield from graph.initializer
     for sparse in graph.sparse_initializer:
-        raise DamagedData(f"tensor {sparse.values.name!r} is sparse")
+        raise DamagedData(f"tensor {sparse.values.name!r} is sparse, which is not supported")
     for node in graph.node:
         for attribute in node.attribute:
             if attribute.HasField("sparse_tensor") or attribute.sparse_tensors:
-                raise DamagedData(f"{node.op_type} has a sparse tensor")
+                raise DamagedData(f"{node.op_type} has a sparse tensor, which is not supported")
             yield from attribute.tensors
             if attribute.HasField("t"):
                 yield attribute.t
@@ -128,25 +128,28 @@ def _check_node(node: Any, columns: int) -> None:
         )
     values = {attribute.name: attribute for attribute in node.attribute}
     if any(value.HasField("g") or value.graphs for value in values.values()):
-        raise DamagedData(f"{node.op_type} has a subgraph")
+        raise DamagedData(f"{node.op_type} has a subgraph, which is not supported")
     if node.op_type.startswith("TreeEnsemble"):
         _check_ensemble(values, columns)
 
 
 def _check_ensemble(values: Mapping[str, Any], columns: int) -> None:
     """Raises DamagedData if the trees have cycles, unreachable nodes or unknown columns."""
-    tree, number = _int_attribute(values, "nodes_treeids"), _int_attribute(values, "nodes_nodeids")
+    tree, node_ids = (
+        _int_attribute(values, "nodes_treeids"),
+        _int_attribute(values, "nodes_nodeids"),
+    )
     modes = np.array(values["nodes_modes"].strings)
     names = ("nodes_truenodeids", "nodes_falsenodeids", "nodes_featureids")
-    yes, no, column = (_int_attribute(values, name) for name in names)
-    if len({len(part) for part in (tree, number, modes, yes, no, column)}) != 1:
+    true_ids, false_ids, column = (_int_attribute(values, name) for name in names)
+    if len({len(part) for part in (tree, node_ids, modes, true_ids, false_ids, column)}) != 1:
         raise DamagedData("the attributes of its trees differ in length")
-    keys = tree * _ID_LIMIT + number
+    keys = tree * _ID_LIMIT + node_ids
     if len(np.unique(keys)) != len(keys):
         raise DamagedData("its trees have duplicate nodes")
     left, right = (
         np.where(modes == b"LEAF", LEAF, _find_indexes(keys, tree * _ID_LIMIT + child))
-        for child in (yes, no)
+        for child in (true_ids, false_ids)
     )
     roots = np.flatnonzero(np.append(True, np.diff(tree) != 0)) if len(tree) else tree
     if count_reached(left, right, roots) != len(left):

@@ -38,7 +38,7 @@ def check_tensors(path: Path, columns: int) -> None:
 
 
 def read_architecture(path: Path) -> Architecture:
-    """Reads the module class of a file. Raises DamagedData if it has none."""
+    """Reads the architecture from a file's metadata. Raises DamagedData if it is missing."""
     try:
         with safe_open(path, framework="numpy") as file:
             metadata = file.metadata() or {}

@@ -28,21 +28,21 @@ def check_trees(path: Path, columns: int) -> None:
     roots, depth, transform, *parts = arrays["about"].tolist()
     values = _validate_choices(arrays, columns)
     if not 0 <= transform < len(TRANSFORMS) or roots % len(arrays["base"]):
-        raise DamagedData("its trees do not match its scores")
+        raise DamagedData("its tree header does not match its outputs")
     if parts not in ([], [len(arrays["base"])]):
-        raise DamagedData("its trees do not match its scores")
+        raise DamagedData("its tree header does not match its outputs")
     if any(array.shape != left.shape or array.ndim != 1 for array in (column, split, score)):
         raise DamagedData("its arrays differ in length")
     is_leaf = left == np.arange(len(left))
-    first = np.where(is_leaf, LEAF, left).astype(np.int64)
-    second = np.where(is_leaf, LEAF, first + 1)
+    left_children = np.where(is_leaf, LEAF, left).astype(np.int64)
+    right_children = np.where(is_leaf, LEAF, left_children + 1)
     if not 0 < roots <= len(left):
-        raise DamagedData("it has no trees, or more trees than nodes")
-    if count_reached(first, second, np.arange(roots)) != len(left):
+        raise DamagedData("the tree count must be between 1 and the node count")
+    if count_reached(left_children, right_children, np.arange(roots)) != len(left):
         raise DamagedData("its trees have unreachable nodes")
-    if _depth(first, roots) != depth:
+    if _depth(left_children, roots) != depth:
         raise DamagedData("its trees do not have the declared depth")
-    check_splits(first, column, values)
+    check_splits(left_children, column, values)
     if (column[~is_leaf] == 2 * columns).any():
         raise DamagedData("a tree node reads the value reserved for leaves")
     if (column[is_leaf] != 2 * columns).any() or (split[is_leaf] != np.inf).any():
@@ -60,9 +60,9 @@ def _validate_choices(arrays: dict[str, npt.NDArray[Any]], columns: int) -> int:
     return width
 
 
-def _depth(first: Ints, roots: int) -> int:
-    """The number of levels below the roots. The trees must not have cycles."""
-    level, steps = np.arange(roots), 0
-    while (inner := level[first[level] != LEAF]).size:
-        level, steps = np.concatenate([first[inner], first[inner] + 1]), steps + 1
-    return steps
+def _depth(left_children: Ints, roots: int) -> int:
+    """Returns the maximum tree depth. The trees must be acyclic."""
+    level, depth = np.arange(roots), 0
+    while (inner := level[left_children[level] != LEAF]).size:
+        level, depth = np.concatenate([left_children[inner], left_children[inner] + 1]), depth + 1
+    return depth

@@ -10,20 +10,20 @@ import numpy as np
 from tondo.features.errors import DamagedData
 
 _NUMBERS = {b"i": "b", b"U": "B", b"I": "h", b"l": "i", b"L": "q", b"d": "f", b"D": "d"}
-"""Markers of numbers as ``struct`` codes; all are big-endian."""
+"""Maps numeric type markers to ``struct`` format codes. All values are big-endian."""
 _LITERALS = {b"Z": None, b"T": True, b"F": False}
 _MAX_DEPTH = 32
 
 
 def read_ubjson(content: bytes) -> Any:
-    """Returns objects as dictionaries, numeric arrays as NumPy arrays, and others as lists.
+    """Parses UBJSON into dictionaries and lists, with NumPy arrays for numeric data.
 
     Raises DamagedData if the content is truncated, invalid or nested too deeply.
     """
     reader = _UbjsonParser(content)
     value = reader.value(reader.marker(), 0)
     if reader.left:
-        raise DamagedData(f"{reader.left} bytes follow the end of the model")
+        raise DamagedData(f"{reader.left} unexpected bytes follow the end of the model")
     return value
 
 
@@ -52,7 +52,7 @@ class _UbjsonParser:
             return self._object(depth)
         if marker == b"[":
             return self._array(depth)
-        raise DamagedData(f"byte {self._offset - 1} ({marker!r}) does not begin a value")
+        raise DamagedData(f"invalid type marker {marker!r} at byte {self._offset - 1}")
 
     def _take(self, size: int) -> bytes:
         if not 0 <= size <= self.left:
@@ -78,7 +78,7 @@ class _UbjsonParser:
         while self._content[self._offset : self._offset + 1] != b"}":
             name = self._text()
             if name in values:
-                raise DamagedData(f"it has {name!r} twice")
+                raise DamagedData(f"duplicate key {name!r}")
             values[name] = self.value(self.marker(), depth + 1)
         self._offset += 1
         return values
@@ -90,7 +90,7 @@ class _UbjsonParser:
         if marker == b"#":
             size = self._size()
             if not 0 <= size <= self.left:
-                raise DamagedData(f"an array of {size} values has only {self.left} bytes")
+                raise DamagedData(f"invalid array length {size}: only {self.left} bytes remain")
             return [self.value(self.marker(), depth + 1) for _ in range(size)]
         values = []
         while marker != b"]":
@@ -101,6 +101,8 @@ class _UbjsonParser:
     def _numbers(self) -> Any:
         kind = self.marker()
         if kind not in _NUMBERS or self.marker() != b"#":
-            raise DamagedData(f"an array of {kind!r} is not an array of numbers")
+            raise DamagedData(
+                f"invalid typed array of {kind!r}: expected a numeric type and a count"
+            )
         dtype = np.dtype(f">{_NUMBERS[kind]}")
         return np.frombuffer(self._take(self._size() * dtype.itemsize), dtype)
