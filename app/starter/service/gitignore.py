@@ -24,7 +24,7 @@ __pycache__/
 
 
 def write_gitignore(folder: Path, *, has_own_data: bool) -> None:
-    """Keeps local state and the user's own data out of Git. An existing file stays as it is.
+    """Writes a .gitignore for local state and user data, unless one already exists.
 
     The sample data of a template is not ignored, so that a clone or a Ray job can deploy it.
     """

@@ -39,12 +39,12 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
     random = np.random.default_rng(7)
     customers = random.integers(0, _CUSTOMERS, _ORDERS)
     habit = random.normal(-1.6, 1.4, _CUSTOMERS)
-    ordered = _random_times(random, start, now, _ORDERS)
+    ordered_at = _random_times(random, start, now, _ORDERS)
     amount = np.round(random.lognormal(3.5, 0.6, _ORDERS), 2)
     chance = 1 / (1 + np.exp(-(habit[customers] + 0.02 * (amount - 40))))
     is_returned = random.random(_ORDERS) < chance
-    returned = ordered + _seconds(random.uniform(1, _DAYS_TO_DECIDE, _ORDERS) * 86_400)
-    decided = ordered < np.datetime64(_naive(now - timedelta(days=_DAYS_TO_DECIDE)), "s")
+    returned_at = ordered_at + _seconds(random.uniform(1, _DAYS_TO_DECIDE, _ORDERS) * 86_400)
+    is_labeled = ordered_at < np.datetime64(_naive(now - timedelta(days=_DAYS_TO_DECIDE)), "s")
     ids = np.char.add("o", np.arange(_ORDERS).astype(str))
     names = np.char.add("c", customers.astype(str))
     _write(
@@ -53,15 +53,15 @@ def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
         customer_id=names,
         amount=amount,
         items=random.integers(1, 6, _ORDERS),
-        ordered_at=_format_times(ordered),
-        returned=pa.array(is_returned, mask=~decided),
+        ordered_at=_format_times(ordered_at),
+        returned=pa.array(is_returned, mask=~is_labeled),
     )
-    is_recorded = is_returned & (returned < np.datetime64(_naive(now), "s"))
+    is_recorded = is_returned & (returned_at < np.datetime64(_naive(now), "s"))
     _write(
         folder / "returns.csv",
         order_id=ids[is_recorded],
         customer_id=names[is_recorded],
-        returned_at=_format_times(returned[is_recorded]),
+        returned_at=_format_times(returned_at[is_recorded]),
     )
 
 
@@ -93,13 +93,13 @@ def _seconds(count: Any) -> Any:
     return count.astype(np.int64).astype("timedelta64[s]")
 
 
-def _naive(moment: datetime) -> datetime:
-    """NumPy's times have no zone; all of them are UTC here."""
-    return moment.replace(tzinfo=None, microsecond=0)
+def _naive(timestamp: datetime) -> datetime:
+    """Strips the time zone and microseconds from a UTC datetime for use with NumPy."""
+    return timestamp.replace(tzinfo=None, microsecond=0)
 
 
-def _format_times(moments: Any) -> Any:
-    return np.char.add(np.datetime_as_string(moments, unit="s"), "Z")
+def _format_times(timestamps: Any) -> Any:
+    return np.char.add(np.datetime_as_string(timestamps, unit="s"), "Z")
 
 
 def _write(file: Path, **columns: Any) -> None:
@@ -126,7 +126,7 @@ STARTERS: Mapping[str, Starter] = {
 
 
 def make_project(folder: Path, template: str, now: datetime) -> str:
-    """Writes the project and its data, which end at ``now``; returns the project's name.
+    """Creates a project from a template, with sample data up to ``now``. Returns its name.
 
     Raises BadInput for an unknown template or an invalid project name, Conflict if the folder is
     not empty.
@@ -162,7 +162,10 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
 
 
 def project_name(folder: Path) -> str:
-    """The name of a project in a new folder. Raises BadInput, or Conflict if it is not empty."""
+    """Derives a project name from its folder.
+
+    Raises BadInput if the name is invalid, and Conflict if the folder is not empty.
+    """
     name = folder.resolve().name.lower().replace("-", "_")
     if not _NAME.fullmatch(name):
         raise BadInput(

@@ -1,4 +1,4 @@
-"""Recognizes columns of numbers despite units, placeholders and a few mistakes."""
+"""Detects numeric columns, tolerating units, placeholders and a few invalid values."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _QUANTITY = (
     r"|^(?:\d{1,3} ?(?:[dhms'\"]|hrs?|min|ft|in|lbs?|oz) ?){2,3}$"  # 1h 20m
     r"|^\p{Sc}?\d{1,3}k? ?(?:-|to|/) ?\p{Sc}?\d{1,3}\D{0,8}$"  # 10-20, 120/80
 )
-"""A number with some decoration, but not a code such as C17, a date or an address."""
+"""Matches a number with a unit or qualifier, but not a code (C17), date or address."""
 _CODE_NAME = re.compile(r"(^|_)(?<!of_)(?<!per_)(code|version|icd_?\d*)$")
 _IS_TEXT = "is read as text"
 _SAMPLE_SIZE = 1_000
@@ -79,7 +79,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         if isinstance(error, Unclear) or is_ambiguous:
             raise BadInput(
                 f"{raw.location_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
-                "Name it with --decimal , or --decimal .",
+                "Specify it with --decimal , or --decimal .",
             )
     if not are_few or _are_names(raw, values, list(errors)):
         return _as_text(raw, next(iter(errors)), "is not a number")
@@ -102,7 +102,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
             raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
         )
     stray = [] if unit else _binary_outliers(values, column, values.without(finding.read_as))
-    finding.read_as_empty(raw, stray, "neither 0 nor 1, unlike all others")
+    finding.read_as_empty(raw, stray, "invalid in a 0/1 column")
     texts = values.without(finding.read_as)
     fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
     if _parses(column, pa.concat_arrays([texts, fixed]), "int"):
@@ -111,13 +111,13 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         # Without the sign, 12 may mean 12% or 1,200%.
         unsigned = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
         finding.read_as_empty(raw, unsigned.to_pylist(), "not a percentage")
-        finding.notes.append(f"{raw.name} has percentages: 12% is read, and requested, as 0.12.")
+        finding.notes.append(f"{raw.name} has percentages: 12% is read as 0.12, also in requests.")
     finding.notes += _merged_code_notes(raw, texts)
     return finding
 
 
 def _has_dotted_ids(name: str, values: Values) -> bool:
-    """Whether an id has parts, as 12.3 has. In 12.345, the dot may separate thousands."""
+    """Checks for dotted ids such as 12.3. Ignores 12.345, which may mean 12,345."""
     is_named = is_id_name(name) and is_named_like_an_id(name)
     return is_named and values.share(r"^\d+\.(?:\d\d?|\d{4,})$") > 1 - MOSTLY
 
@@ -164,7 +164,7 @@ def _names_a_key(name: str) -> bool:
 
 
 def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[str]:
-    """The few numbers with a fraction among many whole ones."""
+    """Returns the non-integer values of a column that is almost entirely integers."""
     texts = values.without(finding.read_as)
     floats = cast_column(column, texts, "float")
     fractions: list[str] = texts.filter(pc.not_equal(pc.floor(floats), floats)).to_pylist()
@@ -173,7 +173,7 @@ def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[s
 
 
 def _unit(values: Values) -> str:
-    """The unit that most values have, or ""."""
+    """Returns the column's dominant unit, or "" if there is none."""
     units = _units(values)
     unit, rows = units.most_common(1)[0]
     return unit if rows >= MOSTLY * units.total() else ""
@@ -192,7 +192,7 @@ def _units(values: Values) -> Counter[str]:
 
 
 def _detect_ambiguous_sign(raw: RawColumn, values: Values) -> Finding | None:
-    """A note for amounts such as 123.45 CR or 65-, which may or may not be negative."""
+    """Detects amounts with an ambiguous sign, such as 123.45 CR or 65-."""
     text = _first_match(values, rf"\d{_SIGN_AFTER}\s*$")
     if not text or values.share(rf"^\s*\d[\d.,]*(?:{_SIGN_AFTER})?\s*$") < MOSTLY:
         return None
@@ -205,7 +205,7 @@ def _first_match(values: Values, pattern: str, excluded: Container[str] = ()) ->
 
 
 def _detect_mixed_units(raw: RawColumn, values: Values) -> Finding | None:
-    """A note for amounts in several currencies, which must not be read as one."""
+    """Detects amounts in mixed currencies, which cannot be compared as numbers."""
     if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
         return None
     usual = _units(values).most_common(1)[0][0]
@@ -257,7 +257,7 @@ def _binary_outliers(values: Values, column: Column, texts: pa.Array) -> list[st
 
 
 def are_whole(numbers: pa.Array) -> bool:
-    """Whether floats are whole numbers, or missing."""
+    """Checks whether all non-missing floats are exact integers."""
     non_nan = numbers.filter(pc.invert(pc.is_nan(numbers)))
     is_whole = pc.and_(pc.equal(pc.floor(non_nan), non_nan), pc.less(pc.abs(non_nan), 2.0**53))
     return bool(pc.all(is_whole).as_py())

@@ -1,4 +1,4 @@
-"""Records a reason for every omitted column of the tables that the project uses."""
+"""Explains why columns were excluded from the generated project."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.app.starter.service.draft.unread_times import is_like_short_times
 from tondo.app.starter.service.draft.views import Facts, History
 
-NO_FEATURE = "init has no feature for it. To use it, add one to definitions.py"
+NO_FEATURE = "init generates no feature for it. To use it, add one to definitions.py"
 """The fallback reason for omitting a column."""
 _SAME_COUNTS = (
-    "each of its values occurs equally often for every key. If it says what a row measures, sums "
-    "and means mix different things: give each of its values its own column"
+    "each of its values occurs equally often for every key. If it identifies a metric, then sums "
+    "and means mix different metrics: pivot the table to one column per value"
 )
 
 
@@ -30,7 +30,7 @@ def explain_omissions(
     routes: Routes,
     screening: Screening,
 ) -> None:
-    """Records a reason for each column that has none, unless it is ``read`` or a view needs it."""
+    """Records an exclusion reason for each column not in ``read`` or used by a view."""
     names = routes.tables_leading_to([table.name for table in tables])
     keys = [end for pair in routes.followed if pair[1][0] in names for end in pair]
     columns = [*read, *keys, *(column for view in views for column in _view_columns(view))]
@@ -70,7 +70,7 @@ def _reason(table: Table, column: Column, routes: Routes) -> str:
     if column.distinct < 2:
         return "it has only one value"
     if column.dtype == "time":
-        return "it is a time, but not one from which the model counts these rows"
+        return "it is a timestamp other than the table's event time"
     if (table.name, name) in routes.ids and column.dtype == "str" and not is_named_id(column):
         return "it is treated as a key, since another table has the same values"
     if (table.name, name) in routes.ids or (is_id_name(name) and column.is_key):
@@ -90,7 +90,7 @@ def _reason(table: Table, column: Column, routes: Routes) -> str:
 
 
 def _has_constant_counts(origin: ColumnName, routes: Routes) -> bool:
-    """Whether a summary counts the values of a column, with the same result in all its rows."""
+    """Checks whether a column's per-value counts are the same for every key."""
     counts = [
         column
         for table in routes.tables.values()

@@ -14,17 +14,17 @@ from tondo.app.starter.service.draft.time_parts import TimeParts
 from tondo.features.durations import DAY
 
 _OTHER_YEAR = re.compile(r"fiscal|financial|academic|school|season|crop|tax|(^|_)fy")
-_HINT = "add a column with the date of each row, and name it with --time."
+_HINT = "add a column with the date of each row, and pass it to --time."
 
 
 def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
-    """States how the parts are read, with a Check line where the data suggests otherwise."""
+    """Yields notes and warnings about how year and week columns are interpreted."""
     if len(parts.columns) < 2:
         (name,) = parts.columns.values()
         if 0 < np.nanmax(numbers(table.columns[name]) % 1) < 0.125:
             yield (
                 f"Check: {table.name}.{name} is read as decimal years, so 2020.12 is in February. "
-                "If that means December, write it like 2020-12."
+                "If that means December, format it as 2020-12."
             )
         return
     year, week = parts.columns["year"], parts.columns.get("week")
@@ -43,7 +43,7 @@ def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
 
 
 def _jumps_with_each_year(table: Table, parts: TimeParts) -> bool:
-    """Whether the time of sorted rows skips a year whenever the year goes up."""
+    """Checks whether timestamps skip a year at each year change, as with fiscal years."""
     year = table.columns[parts.columns["year"]]
     if not is_number(year):
         return False

@@ -16,7 +16,7 @@ _MIN_OTHER_OVERLAP, _MIN_MAIN_OVERLAP, _MIN_COLUMNS = 0.8, 0.6, 3
 
 
 def has_other_rows(table: Table, main: Table, label: str) -> bool:
-    """Whether a table continues ``main`` instead of describing its rows.
+    """Checks whether a table is another split of ``main``, such as a test set.
 
     Earlier events of the same shape, such as last year's orders, are a history and do not count.
     """
@@ -39,5 +39,5 @@ def has_other_rows(table: Table, main: Table, label: str) -> bool:
     return is_alike or (is_disjoint and label in table.columns)
 
 
-def _overlap(ours: Column, theirs: Column) -> bool:
-    return bool((matching_rows([ours], [theirs]) >= 0).any())
+def _overlap(left: Column, right: Column) -> bool:
+    return bool((matching_rows([left], [right]) >= 0).any())

@@ -32,7 +32,7 @@ class Outcome:
     happened: str | float | None = None
 
     def numbers(self) -> Floats:
-        """The outcomes as numbers, one column for each class; NaN where they are unknown."""
+        """Returns the labels as a float matrix, one-hot if multiclass. Missing labels are NaN."""
         values = self.column.values
         if self.answer == "classes":
             codes = values.dictionary_encode()
@@ -50,11 +50,11 @@ class Outcome:
 def outcome_of(column: Column, answer: str = "") -> Outcome:
     """Infers the prediction task for a column. ``answer`` overrides the output type.
 
-    Raises BadInput for a column without at least two values, or that does not allow the answer.
+    Raises BadInput if the column is constant or incompatible with the output type.
     """
     if "<" in column.dtype:
         raise BadInput(
-            f"{column.name} has lists, which cannot be predicted",
+            f"{column.name} contains lists, which cannot be predicted",
             "Set --predict to a column with one value per row.",
         )
     if answer != "classes":
@@ -72,7 +72,7 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
 
 
 def _require_exact_numbers(column: Column) -> None:
-    """Raises BadInput for a quantity that is text only because of bounds such as <5."""
+    """Raises BadInput if a numeric label contains censored values such as <5."""
     if column.dtype != "str" or column.distinct <= _MAX_GRADES:
         return
     texts = column.values.drop_null().unique()
@@ -81,8 +81,8 @@ def _require_exact_numbers(column: Column) -> None:
     if len(bounds) and len(others) <= len(texts) / 5:
         classes = " To predict each value as a class, add --answer classes."
         raise BadInput(
-            f"{column.name} has numbers, but also {bounds[0].as_py()!r}",
-            "Replace such values with numbers, or empty them."
+            f"{column.name} mixes numbers with values such as {bounds[0].as_py()!r}",
+            "Replace these values with numbers, or leave them blank."
             + (classes if column.distinct <= _MAX_CLASSES else ""),
         )
 
@@ -111,9 +111,9 @@ def answer_notes(outcome: Outcome) -> Iterator[str]:
     low, high = bounds["min"], bounds["max"]
     start = f"{column.name} has {column.distinct} different numbers, {low} to {high},"
     if outcome.answer == "classes":
-        yield f"{start} and they are taken as classes. If they are a quantity, add --answer value."
+        yield f"{start} and is treated as categorical. If it is a quantity, add --answer value."
     else:
-        yield f"{start} and they are taken as a quantity. If they are codes, add --answer classes."
+        yield f"{start} and is treated as a quantity. If it holds codes, add --answer classes."
 
 
 def _default_outcome(column: Column) -> Outcome:

@@ -53,14 +53,14 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
     times = [name for name in rows.compared if table.columns[name].dtype == "time"]
     shares = {name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *times)}
     is_certain = table.name in guidance.drops_duplicates or any(
-        _proves_copies(rows, name, share, count, is_event=is_main or bool(times))
-        for name, share in shares.items()
+        _proves_copies(rows, name, fraction, count, is_event=is_main or bool(times))
+        for name, fraction in shares.items()
     )
     if not is_certain:
-        row_keys = [share for name, share in shares.items() if rows.is_unique_in_files(name)]
+        row_keys = [fraction for name, fraction in shares.items() if rows.is_unique_in_files(name)]
         if row_keys and max(shares.values()) < _LOW_OVERLAP:
             return table
-        likely = [name for name, share in shares.items() if share >= _MAJORITY]
+        likely = [name for name, fraction in shares.items() if fraction >= _MAJORITY]
         if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
             return table
     _, first, second = _example(rows, successors)
@@ -78,15 +78,17 @@ def _duplicate_fraction(rows: FileRows, name: str, successors: Ints) -> float:
     """Returns the fraction of exact copies among rows whose id or time recurs in a later file."""
     is_known = np.asarray(rows.table.columns[name].values.is_valid())
     shared = int((rows.repeated([name]) & is_known).sum())
-    share = int(((successors >= 0) & is_known).sum()) / max(1, shared)
+    fraction = int(((successors >= 0) & is_known).sum()) / max(1, shared)
     chance = rows.chance([each for each in rows.compared if each != name])
-    return share if share == 1 else beyond_chance(share, chance)
+    return fraction if fraction == 1 else beyond_chance(fraction, chance)
 
 
-def _proves_copies(rows: FileRows, name: str, share: float, count: int, *, is_event: bool) -> bool:
-    """Whether equal rows with this id or time are one row, and not two that look alike."""
+def _proves_copies(
+    rows: FileRows, name: str, fraction: float, count: int, *, is_event: bool
+) -> bool:
+    """Checks whether an id or time column shows that identical rows are true duplicates."""
     is_row_id = name in rows.ids and rows.is_unique_in_files(name)
-    if share < (_MAJORITY if is_row_id else _NEARLY_ALL):
+    if fraction < (_MAJORITY if is_row_id else _NEARLY_ALL):
         return False
     if is_row_id and is_own_key(name, rows.table.name):
         return True
@@ -100,7 +102,7 @@ def _proves_copies(rows: FileRows, name: str, share: float, count: int, *, is_ev
 def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_main: bool) -> Table:
     """Handles rows that recur in a later file with the same id and time but new values.
 
-    ``rows`` still has the copies that ``table`` may have lost.
+    ``rows`` is the data before deduplication, and ``table`` is the data after it.
     """
     compared, time = rows.compared, event_time(table)
     periods = [name for name in compared if rows.is_file_constant(name)]
@@ -138,7 +140,7 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
 
 def _keep_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Table:
     table, indices = rows.table, np.flatnonzero(~rows.repeated(names))
-    change = "has each row once, although its files overlap"
+    change = "was deduplicated across overlapping files"
     steps = [replace(step, same=tuple(names)) for step in table.steps if isinstance(step, Read)]
     return replace(
         rows.subset(indices), notes=notes, steps=tuple(steps), changes=(*table.changes, change)
@@ -146,7 +148,7 @@ def _keep_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Ta
 
 
 def _example(rows: FileRows, successors: Ints) -> tuple[int, str, str]:
-    """The first row that has a successor, and the names of both files."""
+    """Returns the first repeated row's index and the names of the two files containing it."""
     row = int(np.argmax(successors >= 0))
     return row, rows.file_name(row), rows.file_name(successors[row])
 

@@ -14,15 +14,19 @@ from tondo.training.package.arrays import Floats
 class Past:
     """An in-memory point-in-time join for evaluating candidate features.
 
-    ``keys`` and ``moments`` (µs) describe the training rows; ``event_keys`` and ``times`` describe
-    the events. Every result has one value per training row.
+    ``keys`` and ``timestamps`` (µs) describe the training rows; ``event_keys`` and ``times``
+    describe the events. Every result has one value per training row.
     """
 
     def __init__(
-        self, keys: Sequence[Column], moments: Floats, event_keys: Sequence[Column], times: Column
+        self,
+        keys: Sequence[Column],
+        timestamps: Floats,
+        event_keys: Sequence[Column],
+        times: Column,
     ) -> None:
         self._codes, codes = shared_codes(keys, event_keys)
-        self._moments = np.nan_to_num(moments, nan=-np.inf, posinf=np.inf)
+        self._moments = np.nan_to_num(timestamps, nan=-np.inf, posinf=np.inf)
         event_times = numbers(times)
         rows = np.flatnonzero((codes >= 0) & ~np.isnan(event_times))
         self._times, ranks = np.unique(event_times[rows], return_inverse=True)
@@ -32,13 +36,13 @@ class Past:
         self._rows, self._positions = rows[order], positions[order]
         self._first, self._next = self._index(-np.inf), self._index(self._moments)
 
-    def _index(self, moments: Floats | float) -> Ints:
-        """The position of each key's first event that is not before a moment."""
-        ranks = np.searchsorted(self._times, moments)
+    def _index(self, timestamps: Floats | float) -> Ints:
+        """Returns the index of each key's first event at or after the given timestamp."""
+        ranks = np.searchsorted(self._times, timestamps)
         return np.searchsorted(self._positions, self._codes * (len(self._times) + 1) + ranks)
 
     def count(self, start: float = -np.inf, end: float = 0) -> Floats:
-        """The number of events from ``start`` until before ``end``, in µs from each row's time."""
+        """Counts the events in [start, end), given as µs offsets from each row's timestamp."""
         first = self._first if start == -np.inf else self._index(self._moments + start)
         last = self._index(np.inf if end == np.inf else self._moments + end)
         return (last - first).astype(np.float64)
@@ -52,7 +56,7 @@ class Past:
         return np.asarray((sums[self._next] - sums[self._first]) / np.where(count, count, np.nan))
 
     def latest(self, end: float = 0) -> Ints:
-        """The row number of the latest event before ``end``, as in ``count``; -1 if none."""
+        """Returns the index of each row's last event before the offset ``end`` (µs), or -1."""
         rows = np.append(self._rows, -1)
         following = self._index(self._moments + end) if end else self._next
         return np.where(following > self._first, rows[following - 1], -1)

@@ -1,4 +1,4 @@
-"""Points out classes that only the newest rows have, which may mean "not known yet"."""
+"""Warns about recent labels that may be placeholders for pending outcomes."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from tondo.app.starter.service.draft.choices import Choices
 
 _RECENT_FRACTION = 0.25
 _MIN_ROWS = 10
-"""Fewer rows may all be among the newest by chance."""
+"""The minimum class size for a warning. A smaller class may be all recent by chance."""
 _MIN_EXPECTED_ROWS = 20
-"""How many rows of the other class must be missing at the end for a warning."""
+"""Warn if at least this many recent rows were expected in other classes, but none are."""
 
 
 def pending_label_notes(choices: Choices) -> Iterator[str]:
-    """Warnings for classes that only the newest rows have, or that all of the newest rows have."""
+    """Warns if a class appears only in recent rows, or all recent rows share one class."""
     if not choices.time:
         return
     label = choices.outcome.column
@@ -34,7 +34,7 @@ def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
         if group["time_count"] >= _MIN_ROWS and group["time_min"] > cutoff:
             yield (
                 f"Check: {name} is {group['label']!r} only in {group['time_count']:,} of the "
-                "newest rows. If that means that the outcome is not known yet, empty those cells, "
+                "newest rows. If that means that the outcome is not known yet, clear those cells, "
                 "and run init again."
             )
 
@@ -48,5 +48,5 @@ def _uniform_end_notes(name: str, newest_first: pa.Table) -> Iterator[str]:
     if count * len(others) >= _MIN_EXPECTED_ROWS * (len(times) - count):
         yield (
             f"Check: {name} is {labels[0].as_py()!r} in all of the newest {count:,} rows. If their "
-            "outcome is not known yet, empty those cells, and run init again."
+            "outcome is not known yet, clear those cells, and run init again."
         )

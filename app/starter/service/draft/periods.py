@@ -1,4 +1,4 @@
-"""Divides the time that a table covers into periods for training, validation and test."""
+"""Splits a table's time range into training, validation and test periods."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Periods:
 
 
 def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
-    """The periods of the labeled rows, if training and validation end a ``gap`` early."""
+    """Computes the split boundaries, leaving ``gap`` µs between consecutive periods."""
     times = labeled_times(time, outcome)
     last = len(times) - 1
     start, validate, test, end = (int(times[int(s * last)]) for s in (0.0, _VALIDATE, _TEST, 1.0))
@@ -52,7 +52,7 @@ def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
 
 
 def labeled_times(time: Column, outcome: Outcome) -> Ints:
-    """The sorted times of the rows with a label (µs)."""
+    """Returns the sorted timestamps (µs) of the labeled rows."""
     labeled = time.values.filter(outcome.column.values.is_valid()).drop_null()
     times = np.asarray(labeled.cast("int64"))
     return np.sort(times[is_plausible(times)])

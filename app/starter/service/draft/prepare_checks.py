@@ -1,4 +1,4 @@
-"""Checks that are copied into a project's prepare.py: is later data like what init saw?"""
+"""Data validation functions that are copied into a project's prepare.py."""
 
 from __future__ import annotations
 

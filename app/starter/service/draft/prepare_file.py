@@ -94,7 +94,7 @@ class PrepareFile:
         return self._variables[steps]
 
     def _checks(self, steps: Steps) -> Iterator[tuple[str, list[str]]]:
-        """The functions that check the result of some steps, with their further arguments."""
+        """Yields the name and extra arguments of each check to run after ``steps``."""
         if steps in self._distinct:
             columns, repeats = row_key(self._distinct[steps])
             expected = [f"expected={repeats}"] if repeats else []
@@ -103,7 +103,7 @@ class PrepareFile:
             yield "check_blanks", [literal(steps[-1].column)]
 
     def _call(self, step: Step, table_name: str) -> tuple[str, str, list[str]]:
-        """The function for a step, a suffix for its result's name, and its further arguments."""
+        """Returns a step's function name, result variable suffix and extra arguments."""
         match step:
             case Read(name, same, per_file):
                 table = self._originals[name]
@@ -157,7 +157,7 @@ def _table_name(steps: Steps) -> str:
 
 
 def _group_keys(steps: Steps) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """The tables that these steps add up, each with its keys."""
+    """Yields the name and group-by keys of each table that the steps aggregate."""
     for step in steps:
         if isinstance(step, AddUp):
             yield _table_name(steps), step.keys

@@ -1,7 +1,7 @@
-"""Prepares tables in the ways that feature definitions cannot express.
+"""Table transformations that feature definitions cannot express.
 
-A view aggregates the timed rows of one source by a key that those rows have. So rows without a time
-are added up here, and tables that are two links away get the columns that bring them one closer.
+A view can only aggregate timestamped rows from one source by one of its keys. This module
+pre-aggregates tables without timestamps and joins keys onto indirectly linked tables.
 """
 
 from __future__ import annotations
@@ -50,23 +50,23 @@ class Join:
 
     @property
     def pairs(self) -> Pairs:
-        """Each column with its counterpart."""
+        """The (left, right) pairs of join columns."""
         return tuple(zip(self.columns, self.other_columns, strict=True))
 
 
 def columns_of(table: Table, names: Sequence[str]) -> list[Column]:
-    """The columns with these names."""
+    """Returns a table's columns in the order of ``names``."""
     return [table.columns[name] for name in names]
 
 
 def unused_name(name: str, taken: Collection[str]) -> str:
-    """The name, with a number after it if it is taken."""
+    """Returns ``name``, adding a numeric suffix if it is already taken."""
     names = (name, *(f"{name}_{number}" for number in range(2, len(taken) + 3)))
     return next(each for each in names if each not in taken)
 
 
 def with_lookups(table: Table, other: Table, join: Join, names: Mapping[str, str]) -> Table:
-    """The table with columns of the one matching row of another; ``names`` maps new to old."""
+    """Left-joins columns from ``other``. ``names`` maps new column names to the originals."""
     rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
     added = {new: replace(take(other.columns[old], rows), name=new) for new, old in names.items()}
     step = LookUp(other.steps, join.pairs, tuple(names.items()))
@@ -74,14 +74,14 @@ def with_lookups(table: Table, other: Table, join: Join, names: Mapping[str, str
 
 
 def with_row_number(table: Table, name: str) -> Table:
-    """The table with a column that numbers its rows from 1."""
+    """Returns the table with a 1-based row number column added."""
     column = Column(name, "int", pa.array(np.arange(1, table.rows + 1)))
     steps = (*table.steps, AddRowNumber(name))
     return replace(table, columns={**table.columns, name: column}, steps=steps)
 
 
 def with_period_end(table: Table, name: str, start: str, period: str, zone: str) -> Table:
-    """The table with the end of the day, week, month or year that begins at the time ``start``."""
+    """Adds a column with the end of each row's period, given its ``start`` column."""
     rows = add_period_end(pa.table({start: table.columns[start].values}), name, start, period, zone)
     ends = Column(name, "time", rows[name].combine_chunks())
     step = AddPeriodEnd(name, start, period, zone)
@@ -99,7 +99,7 @@ def without_later_rows(table: Table, time: str, other: Table, other_time: str, j
 
 
 def counted_values(column: Column) -> list[str]:
-    """The values of a text column if they are few enough to be counted separately."""
+    """Returns the distinct values of a low-cardinality string column, or else []."""
     if column.dtype != "str" or not 1 < column.distinct <= min(_MAX_VALUES, column.known // 5):
         return []
     return sorted(column.values.unique().drop_null().to_pylist())
@@ -111,7 +111,7 @@ def summary_source_column(name: str, table: Table) -> str:
 
 
 def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
-    """A table with one row for each key: the number of its rows, and totals of some columns."""
+    """Groups a table by ``keys`` and computes counts, sums and means for each group."""
     codes = key_codes(table, keys)
     size = count_groups(codes)
     has_key = codes >= 0

@@ -1,4 +1,4 @@
-"""``tondo init --data``: a project for a user's own tables."""
+"""Implements ``tondo init --data``, which generates a project from the user's data."""
 
 from __future__ import annotations
 
@@ -71,18 +71,20 @@ def draft_project(
     answer: str = "",
     blank_is_no: bool = False,
 ) -> list[str]:
-    """Writes the project with a copy of the data and returns a report of the decisions.
+    """Generates a project, copies the data into it and returns the report lines.
 
-    ``time`` names the event time or its parts, as in ``year,month``, or says with ``none`` or
-    ``TABLE=none`` that there is none.
-    ``key`` names the columns that say who or what a row is about. Each ``link`` names two columns
-    with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
-    like leaks but are known in advance. ``answer`` is ``classes`` or ``value``, for a label of
-    whole numbers. ``blank_is_no`` is for a label that is either a mark or blank.
-    ``within`` says where an id is unique, as in ``customer_id=store`` or ``order_id=file``. ``ids``
-    names numbers that are not quantities. ``duplicates`` is ``TABLE=drop`` or ``TABLE=keep``.
+    Raises BadInput or NotFound before writing anything if the input is invalid.
 
-    Raises BadInput or NotFound, and then writes nothing.
+    Args:
+        time: The event time column or its parts (``year,month``), ``none`` or ``TABLE=none``.
+        key: The entity key columns.
+        link: Join conditions, such as ``orders.buyer=people.id``.
+        keep: Columns or tables that look like leaks but are known at prediction time.
+        within: The scope of an id, such as ``customer_id=store`` or ``order_id=file``.
+        ids: Numeric columns to treat as identifiers.
+        duplicates: ``TABLE=drop`` or ``TABLE=keep``.
+        answer: The output type for an integer label, ``classes`` or ``value``.
+        blank_is_no: Whether a blank label means the negative class.
     """
     times = [text for text in _as_sequence(time) if text]
     codes = split_names(_as_sequence(ids))
@@ -91,10 +93,10 @@ def draft_project(
     paths = [file for table in tables for file in table.files]
     file_notes = [*unread_file_notes(data, paths), *_unused_option_notes(format, paths, tables)]
     main, label = find_column(tables, predict or _prompt_for_label(tables, ask), "--predict")
-    predicted = main.name, label.name
+    target = main.name, label.name
     guidance = read_guidance(
         tables,
-        predicted,
+        target,
         key=_as_sequence(key),
         link=_as_sequence(link),
         keep=_as_sequence(keep),
@@ -104,24 +106,24 @@ def draft_project(
     guidance = with_key_options(
         guidance,
         tables,
-        predicted,
+        target,
         within=_as_sequence(within),
         ids=_as_sequence(ids),
         duplicates=_as_sequence(duplicates),
     )
     originals = tables
-    tables = with_ids_per_file(tables, predicted, guidance)
+    tables = with_ids_per_file(tables, target, guidance)
     tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
     tables = distinct = [without_duplicates(table, guidance) for table in tables]
     tables = [t if t.name == main.name else with_period_starts(t) for t in tables]
-    tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
+    tables, timing = read_time_options(times, tables, target, guidance, is_forecast=ahead > 0)
     tables = [
         with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)
         if table.name == main.name
         else table
         for table in tables
     ]
-    choices = choose(tables, predicted, ahead, timing, guidance)
+    choices = choose(tables, target, ahead, timing, guidance)
     _require_plain_keys(choices)
     _require_plain_sources(choices)
     texts = files(name, choices, question(choices.outcome))
@@ -179,13 +181,16 @@ def _unused_option_notes(
 
 
 def _event_tables(choices: Choices) -> list[tuple[Table, str]]:
-    """The sources of events with their times. Versions may well be valid since 1900."""
+    """Returns each event table with its time column.
+
+    Versioned tables are excluded, since they may legitimately start in 1900.
+    """
     names = {choices.main.name, *(history.table.name for history in choices.histories)}
     return [source for name, source in choices.sources().items() if name in names]
 
 
 def _require_plain_keys(choices: Choices) -> None:
-    """Raises BadInput for floats such as 4.1E+12 that became keys, as a load refuses them."""
+    """Raises BadInput for keys in scientific notation, which ingestion would reject."""
     for table, _ in choices.sources().values():
         for name, cell in table.scientific.items():
             if table.schema().get(name) == "int":
@@ -198,8 +203,8 @@ def _require_plain_sources(choices: Choices) -> None:
     for name, (table, _) in choices.sources().items():
         if not name.isascii():
             raise BadInput(
-                f"{name} cannot be the name of a source, which must be ASCII",
-                f"Rename {table.path} with only the letters a to z, digits and underscores.",
+                f"{name} is not a valid source name: only ASCII is allowed",
+                f"Rename {table.path} using only the letters a to z, digits and underscores.",
             )
 
 

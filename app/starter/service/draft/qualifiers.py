@@ -1,4 +1,4 @@
-"""Warns about columns that qualify others, such as a currency, a sign or a weight."""
+"""Warns about columns that change the meaning of others, such as a currency or weight."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _MAX_VALUES, _MIN_STEPS = 200, 50
 
 
 def qualifier_notes(choices: Choices, tables: Sequence[Table]) -> Iterator[str]:
-    """Warnings about the ``tables`` that the project reads."""
+    """Yields warnings about units, time zones, weights and running totals in ``tables``."""
     main, label = choices.main, choices.outcome.column
     for table in tables:
         is_main = table.name == main.name
@@ -79,14 +79,14 @@ def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[st
         yield (
             f"{prefix} is ({format_examples(values)}). If that is their unit, sums, means "
             "and scores mix "
-            "units: convert them to one, and run init again."
+            "units: convert them to a single unit, and run init again."
         )
     if is_main:  # the model sees the kind of its own row
         return
     for patterns in _DIRECTIONS:
-        plus, minus = (_matching_values(column, pattern) for pattern in patterns)
-        if plus and minus:
-            yield f"{prefix} is. For net sums, {plus[0]!r} and {minus[0]!r} need opposite signs."
+        inflows, outflows = (_matching_values(column, pattern) for pattern in patterns)
+        if inflows and outflows:
+            yield f"{prefix} is. For net sums, negate either {inflows[0]!r} or {outflows[0]!r}."
     if void := _matching_values(column, _VOID):
         yield f"{prefix} is. To exclude the {void[0]!r} rows, remove them from the file."
 
@@ -96,7 +96,7 @@ def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterat
     if is_zone and any("time" in each.schema().values() for each in tables):
         yield (
             f"Check: {table.name}.{column.name} seems to be a time zone, but times and calendar "
-            "features use one zone for all rows. If times are local, write them with their offset."
+            "features use one zone for all rows. Add a UTC offset to any local times."
         )
 
 
@@ -129,7 +129,7 @@ def _future_name_notes(choices: Choices) -> Iterator[str]:
     ]
     if names:
         yield (
-            f"Check: by name, {format_examples(names)} may describe a time after "
+            f"Check: judging by name, {format_examples(names)} may describe a time after "
             f"{choices.time}. If so, "
             "the score is too high: remove such features from definitions.py."
         )

@@ -1,4 +1,4 @@
-"""Reads the first rows of a table's files as they are, before their types are known."""
+"""Reads raw column values from a table's files for type inference."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Links, sums and split dates need all rows to be exact. Ingestion still loads eve
 
 @dataclass(frozen=True, slots=True)
 class TextPart:
-    """Successive values of a text column, with their file and row numbers."""
+    """A chunk of a string column, with its source file and row numbers."""
 
     file: str
     rows: Sequence[int]
@@ -40,13 +40,18 @@ class TextPart:
 
 @dataclass(slots=True)
 class RawColumn:
-    """A column of one or more files.
+    """A column's values before type inference, collected from one or more files.
 
-    ``header`` is its name in the first of ``files``, which are those that have it. Its values are
-    in ``parts`` where they are text, and in ``typed`` otherwise. ``is_text`` means that a file has
-    stored them as categories. ``has_numbers`` means that some of the texts are numbers or booleans
-    in JSON. ``problem`` is the reason why it cannot be read at all. ``headers`` has its name
-    in each file. ``is_code`` means that ``--id`` names it.
+    Attributes:
+        header: The column's header in the first file.
+        files: The files that contain the column.
+        parts: The chunks of string values.
+        typed: The chunks of non-string values.
+        is_text: Whether any file stores the column as categorical.
+        has_numbers: Whether some strings were converted from JSON numbers or booleans.
+        problem: The reason the column is unreadable, if any.
+        headers: The column's header by file path.
+        is_code: Whether the column was passed to ``--id``.
     """
 
     name: str
@@ -63,12 +68,12 @@ class RawColumn:
 
     @property
     def nbytes(self) -> int:
-        """The size of its values in memory."""
+        """The column's in-memory size in bytes."""
         arrays = [*(part.texts for part in self.parts), *self.typed]
         return sum(int(array.nbytes) for array in arrays)
 
     def texts(self) -> pa.Array:
-        """All text values."""
+        """Returns all string chunks as a single array."""
         texts = [part.texts for part in self.parts]
         return texts[0] if len(texts) == 1 else pa.concat_arrays(texts)
 
@@ -105,7 +110,7 @@ class RawColumn:
 
 
 def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
-    """The columns of all files, with the values of the first rows. Raises BadInput."""
+    """Reads the files' columns up to the size limit. Raises BadInput for an unreadable file."""
     columns: dict[str, RawColumn] = {}
     rows, is_full = 0, False
     for file in files:
@@ -131,7 +136,7 @@ def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
 def _headers(
     headers: Sequence[str], file: DataFile, columns: dict[str, RawColumn]
 ) -> Iterator[tuple[str, str]]:
-    """Adds a file's columns; yields the name and the header of those that can be read."""
+    """Registers a file's columns and yields (name, header) for each readable column."""
     pairs = [(_name(header), header) for header in headers if header and not is_index(header)]
     counts = Counter(name for name, _ in pairs)
     for name, header in pairs:
@@ -141,7 +146,7 @@ def _headers(
         column.files.append(file)
         column.headers[str(file.path)] = header
         if headers.count(header) > 1:
-            column.problem = f"{file.name} has it twice. Rename one of them."
+            column.problem = f"{file.name} has two columns with this name. Rename one."
         elif not name:
             column.problem = "its name has no letters or digits. Rename it."
         elif counts[name] > 1 and header != name:

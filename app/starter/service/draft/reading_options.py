@@ -1,4 +1,4 @@
-"""Writes the arguments of a ``Source`` that say how its files are read."""
+"""Generates the file format arguments for a ``Source`` definition."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _WIDTH = 92
 
 
 def reading_options(table: Table) -> list[str]:
-    """The arguments as Python source, such as ``times="UTC"``, to be indented by four spaces."""
+    """Returns a table's format options as Python keyword arguments, like ``times="UTC"``."""
     options = []
     for name, value in table.format.given().items():
         text = f"{name}={_source(value)}"

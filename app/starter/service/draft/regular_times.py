@@ -18,7 +18,7 @@ _TOLERANCE = 0.2
 
 
 def regular_time_note(table: str, stamps: Column, predictions: Column, period: str) -> str:
-    """A warning if the stamps are further apart than ``period``, by which rows are delayed."""
+    """Returns a leakage warning if rows may cover more than the ``period`` they are delayed."""
     starts = _drop_rare_times(stamps.times)
     if len(starts) < _MIN_TIMES:
         return ""
@@ -34,7 +34,7 @@ def regular_time_note(table: str, stamps: Column, predictions: Column, period: s
     count = round(spacing / size)
     length = unit if count == 1 else f"{count} {unit}s"
     return (
-        f"Check: {table} has rows about every {length}. If a row sums up the period that starts "
+        f"Check: {table} has rows about every {length}. If a row covers the period that starts "
         f"at its {stamps.name}, the model sees the future and the score is too high: store the "
         f"start of the next period in {stamps.name}, and run init again."
     )
@@ -58,7 +58,7 @@ def _rounding_note(table: str, stamps: Column, predictions: Column) -> str:
 
 
 def _drop_rare_times(times: Ints) -> Ints:
-    """The sorted, distinct times, except those with far fewer rows than is usual."""
+    """Returns the sorted distinct timestamps, omitting those with unusually few rows."""
     if not len(times):
         return times
     distinct, counts = np.unique(times, return_counts=True)

@@ -130,10 +130,10 @@ class LinkedViews:
                 self._require_certain_time(name)
 
     def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
-        """Yields the facts, using an untimed copy of a table whose event time would hide them.
+        """Yields the lookup views, switching to an untimed copy of the table where needed.
 
-        A table that also has a history has an event time, and a view only sees earlier rows. But
-        a row of the same moment, such as the rental that is being paid, is known.
+        A view on a timestamped source sees only strictly earlier rows. That would hide a row with
+        the same timestamp, such as the rental that a payment belongs to.
         """
         views: list[History | Facts] = [*self.histories, *all_facts]
         timed = {view.table.name: view for view in views if view.time}
@@ -152,9 +152,9 @@ class LinkedViews:
                 copies[table.name] = copies.get(table.name) or self._timeless_copy(table, time)
                 yield replace(facts, table=copies[table.name])
             else:
-                why = f"{time} is not before {self._time}, and {TOO_LARGE}"
+                reason = f"{time} is not before {self._time}, and {TOO_LARGE}"
                 for name in facts.features:
-                    self._screening.leave_out(table.name, name, why)
+                    self._screening.leave_out(table.name, name, reason)
 
     def _timeless_copy(self, table: Table, time: str) -> Table:
         routes = self._routes
@@ -185,7 +185,7 @@ class LinkedViews:
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
                 f"{repeats:,} rows repeat one. Where they differ, the model reads only one: "
-                "keep the right one in the file."
+                "remove the incorrect rows from the file."
             )
             self._add_row(table, join, time)
         elif is_end_of_validity(time):
@@ -199,7 +199,7 @@ class LinkedViews:
             self._require_certain_time(table.name)
 
     def _screen_open_rows(self, table: Table, join: Join, time: str) -> None:
-        """Leaves out the values that seem to be written when an event ends."""
+        """Excludes columns that appear to be filled in only when an event completes."""
         keys = columns_of(table, join.other_columns)
         for end in completion_times(table, time):
             rows = OpenRows(self._keys(join), self._moments, table, keys, (time, end))
@@ -220,7 +220,7 @@ class LinkedViews:
         return Past(self._keys(join), self._moments, events, table.columns[time])
 
     def _matches(self, table: Table, join: Join) -> Ints:
-        """For each row of the evidence, its row in the table, or -1."""
+        """Returns the matching row index in ``table`` for each evidence row, or -1."""
         return matching_rows(self._keys(join), columns_of(table, join.other_columns))
 
     def _later_share(self, times: Column) -> float:
@@ -239,9 +239,9 @@ class LinkedViews:
         if is_main_key and self._is_simultaneous(table, join, time):
             self._require_written_before(table, join, time)
         elif is_main_key and self._time and not time:
-            for name, why in self._values_after_outcome(table, join):
-                why = f"{why}, so it seems to be written afterwards"
-                self._screening.suspect(table.name, name, why)
+            for name, reason in self._values_after_outcome(table, join):
+                reason = f"{reason}, so it seems to be written afterwards"
+                self._screening.suspect(table.name, name, reason)
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
         late = {c.name: self._later_share(take(c, rows)) for c in times}
         if not time or late[time] <= _FEW or is_update_time(time):
@@ -265,8 +265,10 @@ class LinkedViews:
         for later in [*reasons]:
             flags = companions(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
-                why = f"it shows whether there is a {later}, which is often later than {self._time}"
-                reasons.setdefault(name, why)
+                reason = (
+                    f"it shows whether there is a {later}, which is often later than {self._time}"
+                )
+                reasons.setdefault(name, reason)
             if is_latest(later):
                 event = later.rpartition("_")[0]
                 for name in (n for n in table.columns if "_" in event and n.startswith(event)):
@@ -283,9 +285,9 @@ class LinkedViews:
         return self._time_of_row(table, join, time_of_events(replace(table, columns=others)))
 
     def _is_attribute(self, table: Table, join: Join, time: str) -> bool:
-        """Whether a time was written into a row that already existed.
+        """Checks whether a timestamp was set after its row was created.
 
-        Hiding the row until then would tell the model that something is still to come.
+        Using such a column as the event time would leak that a future event exists.
         """
         main, column = self._main, table.columns[time]
         is_late = self._later_share(take(column, self._matches(table, join))) > _FEW
@@ -331,7 +333,7 @@ class LinkedViews:
         return bool(same.sum() > 0.5 * past.count(end=np.inf).sum())
 
     def _values_after_outcome(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
-        """The running values that include the outcome, with the reasons.
+        """Yields (column, reason) for each running total that already includes the label.
 
         Each row of the table must belong to one row of the main table.
         """
@@ -383,7 +385,7 @@ class LinkedViews:
         ]
         if totals:
             screening.note(
-                f"Check: {table.name} has only today's values, and these look like totals: "
+                f"Check: {table.name} has only current values, and these look like totals: "
                 f"{', '.join(totals)}. If they include the outcome or later rows of "
                 f"{self._main.name}, the score is too high: remove them from definitions.py."
             )
@@ -437,15 +439,19 @@ class LinkedViews:
         evidence = self._evidence
         if evidence.outcome.answer != "value":
             return list(names)
-        ours, theirs = shared_codes(self._keys(join), columns_of(table, join.other_columns))
+        main_codes, codes = shared_codes(self._keys(join), columns_of(table, join.other_columns))
         factors = [c for c in columns_of(table, names) if is_number(c)][:_MAX_AGGREGATED]
         values = {column.name: np.nan_to_num(numbers(column)) for column in factors}
         for a, b in itertools.combinations(values, 2):
-            totals = np.bincount(theirs + 1, values[a] * values[b], count_groups(ours) + 1)
-            fit = correlation(np.where(ours < 0, np.nan, totals[ours + 1]), evidence.outcomes[:, 0])
+            totals = np.bincount(codes + 1, values[a] * values[b], count_groups(main_codes) + 1)
+            fit = correlation(
+                np.where(main_codes < 0, np.nan, totals[main_codes + 1]), evidence.outcomes[:, 0]
+            )
             if fit > _NEAR_PERFECT_FIT:
-                why = f"the sum of {a} times {b} determines {evidence.outcome.column.name}"
-                leaks = [each for each in (a, b) if self._screening.suspect(table.name, each, why)]
+                reason = f"the sum of {a} times {b} determines {evidence.outcome.column.name}"
+                leaks = [
+                    each for each in (a, b) if self._screening.suspect(table.name, each, reason)
+                ]
                 return [name for name in names if name not in leaks]
         return list(names)
 
@@ -469,7 +475,7 @@ class LinkedViews:
         if not (time or source) and self._evidence.implies_outcome(~is_listed):
             name = self._evidence.outcome.column.name  # as when former customers are deleted
             self._reject_unless_kept(
-                table, f"nearly all rows that it lacks have one value of {name}"
+                table, f"nearly all rows with no match in it have the same {name}"
             )
         names = [
             n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
@@ -587,9 +593,9 @@ class LinkedViews:
         if not self._time:
             self._check_presence_leak(past.count() > 0, table)
         limit = self._leak_threshold(is_earlier=bool(self._time))
-        if (share := self._evidence.explained(past.count())) > limit:
+        if (score := self._evidence.explained(past.count())) > limit:
             self._reject_unless_kept(
-                table, f"the number of its rows explains {share:.0%} of the outcome"
+                table, f"the number of its rows explains {score:.0%} of the outcome"
             )
         chosen = self._select_aggregates(table, latest_flags(table, keys, time), past, limit)
         if self._time:
@@ -619,26 +625,26 @@ class LinkedViews:
                 hint = f"If it is a quantity, add --keep {table.name}.{column.name}"
                 self._screening.leave_out(table.name, column.name, f"it is part of a date. {hint}")
                 continue
-            why = "it marks the newest row, which reveals that no other will follow"
-            if column.name in flags and self._screening.suspect(table.name, column.name, why):
+            reason = "it marks the newest row, which reveals that no other will follow"
+            if column.name in flags and self._screening.suspect(table.name, column.name, reason):
                 continue
             parts = [numbers(_equals(column, text)) for text in counted_values(column)]
             parts += [numbers(column)] if column.dtype != "str" else []
             if not parts:
                 self._screening.leave_out(
-                    table.name, column.name, "it has too many values to count"
+                    table.name, column.name, "it has too many distinct values to count"
                 )
                 continue
             features = [*map(past.mean, parts), numbers(take(column, past.latest()))]
             score = max(map(self._evidence.explained, features))
-            why = f"{column.name} alone explains {score:.0%} of the outcome"
-            if not (score > limit and self._screening.suspect(table.name, column.name, why)):
+            reason = f"{column.name} alone explains {score:.0%} of the outcome"
+            if not (score > limit and self._screening.suspect(table.name, column.name, reason)):
                 scores[column.name] = score
         best = sorted(scores, key=lambda name: -scores[name])[:_MAX_AGGREGATED]
         best += [name for name in scores if self._screening.keeps(table.name, name)]
         for name in (name for name in scores if name not in best):
-            why = f"only the {_MAX_AGGREGATED} most informative columns are aggregated"
-            self._screening.leave_out(table.name, name, why)
+            reason = f"only the {_MAX_AGGREGATED} most informative columns are aggregated"
+            self._screening.leave_out(table.name, name, reason)
         return [table.columns[name] for name in scores if name in best]
 
     def _windows(self, table: Table, join: Join, time: str) -> list[int]:
@@ -649,7 +655,7 @@ class LinkedViews:
         return list(dict.fromkeys([usual, *fitting_windows(times)[:3]]))
 
     def _reveals_same_day(self, past: Past, times: Column) -> bool:
-        """Whether rows that have only a date follow from the outcome later on that day."""
+        """Checks whether date-only rows leak an outcome from later the same day."""
         has_only_dates = len(np.unique(times.times % DAY)) <= 2  # two with daylight saving time
         if not (self._time and has_only_dates):
             return False
@@ -687,12 +693,12 @@ class LinkedViews:
             for each in self._routes.joins[table.name]
         ):
             return table, time  # no prediction is made during a period
-        why = f"{time} does not say whether a row came before {self._time} in the same {period}"
+        reason = f"{time} does not say whether a row came before {self._time} in the same {period}"
         hint = f"If its rows are known when the {period} starts, add --keep {table.name}"
         if not table.is_complete:
-            raise _UnusableTable(f"{why}. {hint}")
+            raise _UnusableTable(f"{reason}. {hint}")
         self._routes.changes.setdefault(table.name, []).append(
-            f"has {name}, the end of the {period}, because {why}"
+            f"has {name}, the end of the {period}, because {reason}"
         )
         row = f"A row of {table.name}{' without a time of day' if is_mixed else ''}"
         self._screening.note(f"{row} counts once its {period} has ended. {hint}.")
@@ -704,16 +710,16 @@ class LinkedViews:
         if has_past.sum() <= _FEW * (self._matches(table, join) >= 0).sum():
             amount = "almost none" if has_past.any() else "none"
             raise _UnusableTable(
-                f"{amount} of its rows would be known in time: {table.name}.{time} is not before "
+                f"{amount} of its rows exist at prediction time: {table.name}.{time} is not before "
                 f"{self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
             )
 
     def _check_presence_leak(self, is_listed: Mask, table: Table) -> None:
         """Rejects a table whose rows exist because of the outcome, such as refunds."""
-        share = self._evidence.explained(is_listed.astype(np.float64))
-        if share > LEAK_THRESHOLD:
+        score = self._evidence.explained(is_listed.astype(np.float64))
+        if score > LEAK_THRESHOLD:
             self._reject_unless_kept(
-                table, f"having a row in it explains {share:.0%} of the outcome"
+                table, f"having a row in it explains {score:.0%} of the outcome"
             )
         elif self._evidence.implies_outcome(is_listed):
             name = self._evidence.outcome.column.name
@@ -728,17 +734,17 @@ class LinkedViews:
             self._screening.note(
                 f"Check: {self._main.name} has no time, so all rows of {table.name} count. If "
                 "some came after the outcome, the score is too high: remove them, or add a column "
-                "that says when each prediction would have been made."
+                "with each row's prediction time."
             )
 
 
 def _has_own_key(table: Table, keys: Sequence[str]) -> bool:
-    """Whether a table lists the entities themselves, as customers with id or customer_id does."""
+    """Checks whether ``keys`` is named like the table's primary key, such as customers.id."""
     return len(keys) <= 2 and is_own_key(keys[-1], table.name)  # the first may be a tenant
 
 
 def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
-    """The number of duplicate rows in a table with one row for each key; 0 for other tables."""
+    """Counts duplicate keys in a lookup table. Returns 0 for other kinds of table."""
     column = table.columns[keys[0]]
     is_list = _has_own_key(table, keys) and not time
     if len(keys) > 1 or column.distinct < (0.5 if is_list else 0.9) * column.known:

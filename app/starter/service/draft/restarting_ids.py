@@ -26,7 +26,7 @@ def with_ids_per_file(
 ) -> list[Table]:
     """Prefixes ids that restart in each file with the file's label, as in ``2025-01/7``.
 
-    Raises BadInput if a table refers to such ids, and its files do not say which are meant.
+    Raises BadInput if another table references these ids but its files cannot be matched up.
     """
     suspects = {key: True for key, scope in guidance.within.items() if scope == FILE}
     for table in tables:
@@ -46,7 +46,7 @@ def with_ids_per_file(
         if scopes - {FILE} or (not scopes and _is_explained(owner, columns, by_name)):
             continue
         issue = f"{key[1]} seems to restart in each file of {owner.name}"
-        restarts = suspects[key] or guidance.ask_yes_no(f"{issue}. Are equal ids different things?")
+        restarts = suspects[key] or guidance.ask_yes_no(f"{issue}. Are ids local to each file?")
         if restarts is None:
             by_name[owner.name] = owner.with_note(
                 f"Check: {issue}, but equal ids are treated as the same entity. If they are not, "
@@ -61,14 +61,14 @@ def with_ids_per_file(
                 "" if scopes else f" If equal ids are the same entity, add --within {label}=none."
             )
             by_name[owner.name] = by_name[owner.name].with_note(
-                f"{key[1]} restarts in each file of {owner.name}, so it is written like "
+                f"{key[1]} restarts in each file of {owner.name}, so it is formatted as "
                 f"{example}, also in requests.{undo}"
             )
     return list(by_name.values())
 
 
 def _suspects(table: Table) -> dict[ColumnName, bool]:
-    """The ids that seem to restart, and whether that is certain."""
+    """Maps each id column that may restart per file to whether the evidence is conclusive."""
     if np.count_nonzero(table.file_rows) < 2:
         return {}
     rows, time = FileRows(table), event_time(table)
@@ -112,8 +112,10 @@ def _labels(table: Table) -> list[str]:
 
 
 def _require_same_files(table: Table, column: str, owner: Table, key: str) -> None:
-    ours, theirs = set(_labels(table)), set(_labels(owner))
-    if len(table.files) < 2 or 2 * len(ours & theirs) <= min(len(ours), len(theirs)):
+    labels, owner_labels = set(_labels(table)), set(_labels(owner))
+    if len(table.files) < 2 or 2 * len(labels & owner_labels) <= min(
+        len(labels), len(owner_labels)
+    ):
         raise BadInput(
             f"{key} restarts in each file of {owner.name}, and it is not clear which file "
             f"{table.name}.{column} refers to",
@@ -135,5 +137,5 @@ def _prefix_column(table: Table, name: str) -> Table:
         table,
         columns={**table.columns, name: column},
         steps=(Read(table.name, per_file=(*earlier, name)),),
-        changes=(*table.changes, f"has the file's name in each {name}"),
+        changes=(*table.changes, f"adds the file name as a prefix to each {name}"),
     )

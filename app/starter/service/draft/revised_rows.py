@@ -1,4 +1,4 @@
-"""Points out rows of a file that share an id and a time but differ, as in a change log."""
+"""Warns about rows with the same id and timestamp but different values."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
                 f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the {column.name}"
                 f"{f' and {time}' if time else ''} of another row, but differ in "
                 f"{', '.join(changed[:3])}. All of them count. If they are versions of one row, "
-                "counts, sums and the score are wrong: keep only the right one in the file."
+                "counts, sums and the score are wrong: remove the outdated rows from the file."
             )
             return
 

@@ -1,4 +1,4 @@
-"""Follows chains of links, and brings distant tables within one link of the main table."""
+"""Finds join paths and denormalizes tables so each joins directly to the main table."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class Routes:
         return (table, name) in self.ids or is_named_id(column) or is_counter
 
     def values(self, table: str) -> list[str]:
-        """The columns of a table that are neither identifiers nor times, and that vary."""
+        """Returns a table's non-constant columns, excluding ids, timestamps and lists."""
         return [
             name
             for name, column in self.tables[table].columns.items()
@@ -117,7 +117,7 @@ def find_routes(
     ids: Collection[ColumnName],
     kept: Collection[ColumnName] = (),
 ) -> Routes:
-    """Follows the best chain of links from the table ``main`` to each of the others."""
+    """Finds the best join path from ``main`` to every other table."""
     routes = Routes({table.name: table for table in tables}, set(ids), kept=kept)
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
     previous = routes.previous = _find_predecessors(routes.tables, main, links)
@@ -126,11 +126,11 @@ def find_routes(
         for name, before in previous.items()
     }
     for name, before in previous.items():
-        for ours, theirs in links.named_between(before, name):
-            if not any((ours, theirs) in join.pairs for join in joins[name]):
-                joins[name].append(_join(before, name, (ours, theirs), links))
+        for left, right in links.named_between(before, name):
+            if not any((left, right) in join.pairs for join in joins[name]):
+                joins[name].append(_join(before, name, (left, right), links))
         routes.followed += [
-            ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in j.pairs
+            ((before, left), (name, right)) for j in joins[name] for left, right in j.pairs
         ]
     routes.steps = {name: list(each) for name, each in joins.items()}
     routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
@@ -199,7 +199,7 @@ def _follow(routes: Routes, link: Link, links: Links) -> None:
     routes.unfollowed.remove(link)
     if _add_columns(routes, name, into, join, subject(column) or name, is_lookup=True):
         routes.further.append((into, name, join))
-        routes.followed += [((into, ours), (name, theirs)) for ours, theirs in join.pairs]
+        routes.followed += [((into, left), (name, right)) for left, right in join.pairs]
 
 
 def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
@@ -215,8 +215,8 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
         if name == main:
             return (0,)
         pairs = links.between(name, other)
-        is_lookup = is_unique(tables[other], [theirs for _, theirs in pairs])
-        is_parent = is_unique(tables[name], [ours for ours, _ in pairs])
+        is_lookup = is_unique(tables[other], [right for _, right in pairs])
+        is_parent = is_unique(tables[name], [left for left, _ in pairs])
         is_inferred = not links.named_between(name, other)
         return 1, is_inferred, not (is_lookup or is_parent), depths[name], not is_lookup
 
@@ -232,7 +232,7 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
 
 
 def _joins(table: Table, other: Table, links: Links) -> list[Join]:
-    """The ways to join two tables: by each link, or by several as one composite key."""
+    """Returns the candidate joins between two tables, on single or composite keys."""
     pairs = links.between(table.name, other.name)
     singles = [_join(table.name, other.name, pair, links) for pair in pairs]
     tenants = {join.pairs[0] for join in singles if join.pairs[1:]}
@@ -243,25 +243,25 @@ def _joins(table: Table, other: Table, links: Links) -> list[Join]:
         # Earlier rows of the same customer still are a history, even if each is about one order.
         is_event = time_of_events(other) and is_unique(table, unique[0].columns)
         return singles if is_event else unique
-    ours, theirs = (tuple(names) for names in zip(*pairs, strict=True))
-    if len(pairs) > 1 and len(set(ours)) == len(set(theirs)) == len(pairs):
+    left, right = (tuple(names) for names in zip(*pairs, strict=True))
+    if len(pairs) > 1 and len(set(left)) == len(set(right)) == len(pairs):
         finest = max(count_groups(key_codes(other, join.other_columns)) for join in singles)
-        groups = count_groups(key_codes(other, theirs))
-        matches = matching_rows(columns_of(table, ours), columns_of(other, theirs)) >= 0
+        groups = count_groups(key_codes(other, right))
+        matches = matching_rows(columns_of(table, left), columns_of(other, right)) >= 0
         if groups > finest and matches.mean() > _MOSTLY:
-            is_timed = time_of_events(other) and not is_unique(other, theirs)
+            is_timed = time_of_events(other) and not is_unique(other, right)
             # A version holds for its whole key, whereas events also count for each part of it.
-            has_events = is_timed and not find_validity(other, theirs)
-            return [Join(ours, theirs), *(singles if has_events else [])]
+            has_events = is_timed and not find_validity(other, right)
+            return [Join(left, right), *(singles if has_events else [])]
     by_row_id = [join for join in singles if is_unique(table, join.columns)]
     # Without times, the lines of a customer's other orders would include the future.
     return by_row_id if by_row_id and not time_of_events(other) else singles
 
 
 def _join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
-    """The join by one link, and by its tenant if it has one."""
-    ours, theirs = links.whole_key(table, pair[0]), links.whole_key(other, pair[1])
-    return Join(ours, theirs) if len(ours) == len(theirs) else Join(ours[-1:], theirs[-1:])
+    """Builds the join for a link, including the tenant column if there is one."""
+    left, right = links.whole_key(table, pair[0]), links.whole_key(other, pair[1])
+    return Join(left, right) if len(left) == len(right) else Join(left[-1:], right[-1:])
 
 
 def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
@@ -274,7 +274,7 @@ def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
 
 
 def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lookup: bool) -> None:
-    """Adds the columns of a table, or totals of them, to the table that refers to it."""
+    """Merges a table's columns or their aggregates into the table ``into``."""
     other = routes.tables[name]
     if not (other.is_complete and routes.tables[into].is_complete):
         routes.unused[name] = TOO_LARGE
@@ -297,7 +297,7 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
 def _add_columns(
     routes: Routes, name: str, into: str, join: Join, prefix: str, *, is_lookup: bool
 ) -> bool:
-    """Merges by one join, and returns whether there was any column to add."""
+    """Joins a table's columns onto ``into``. Returns True if any were added."""
     source = other = routes.tables[name]
     names = routes.values(name)
     if not is_lookup:
@@ -372,5 +372,5 @@ def _repeated_keys(table: Table, join: Join) -> str:
 def _many_to_many_reason(name: str, through: str) -> str:
     return (
         f"it is reached through {through}, and a row there has many rows in {name} that other "
-        "rows share. Add its key to the table that has the column to predict"
+        "rows share. Add its key to the table that contains the target column"
     )

@@ -30,7 +30,7 @@ def incomplete_row_notes(table: Table, required: Sequence[str], effect: str) -> 
 
 
 def gap_note(time: Column, outcome: Outcome, gap: int) -> str:
-    """Counts the labeled rows that fall between the periods of a split by time."""
+    """Returns a note on how many labeled rows fall in the gaps of a time-based split."""
     periods, times = find_periods(time, outcome, gap), labeled_times(time, outcome)
     starts = np.array([periods.validate, periods.test])
     count = (np.searchsorted(times, starts) - np.searchsorted(times, starts - gap)).sum()
@@ -44,22 +44,22 @@ def join_notes(
     by_name = {table.name: table for table in tables}
     for before, name, join in routes.joins_in_use(unused):
         near, far = by_name[before], by_name[name]
-        ours = columns_of(near, [column for column, _ in join.pairs])
-        theirs = columns_of(far, [column for _, column in join.pairs])
+        near_keys = columns_of(near, [column for column, _ in join.pairs])
+        far_keys = columns_of(far, [column for _, column in join.pairs])
         unmatched = [
             f"{count:,} of {table.rows:,} rows of {table.name}"
-            for table, left, right in ((near, ours, theirs), (far, theirs, ours))
+            for table, left, right in ((near, near_keys, far_keys), (far, far_keys, near_keys))
             if (count := int((matching_rows(left, right) < 0).sum()))
         ]
         note = "Linked: " + " and ".join(f"{near.name}.{a}={name}.{b}" for a, b in join.pairs)
         note += f", with no match for {' and '.join(unmatched)}." if unmatched else "."
         if not set(join.pairs) & set(links.named_between(near.name, name)):
-            if _is_named_after_prefix(ours[-1].name, name, theirs[-1].name):
+            if _is_named_after_prefix(near_keys[-1].name, name, far_keys[-1].name):
                 note += f" Check: {name} may have ids of its own, which only match by chance."
             # Unlinking the column that others refer to would remove their links as well.
-            is_lookup = all(column.is_unique for column in theirs)
-            is_lookup = is_lookup and not _is_shared(near.name, ours[-1].name, routes)
-            table, columns = (near, ours) if is_lookup else (far, theirs)
+            is_lookup = all(column.is_unique for column in far_keys)
+            is_lookup = is_lookup and not _is_shared(near.name, near_keys[-1].name, routes)
+            table, columns = (near, near_keys) if is_lookup else (far, far_keys)
             options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
             note += f" If that is wrong, add --link {' --link '.join(options)}."
         yield note
@@ -73,7 +73,7 @@ def join_notes(
 
 
 def _is_named_after_prefix(column: str, table: str, key: str) -> bool:
-    """Whether a link is like that from product_id to product_categories.id."""
+    """Checks for a prefix-only name match, such as product_id to product_categories.id."""
     is_prefix = table.startswith(f"{subject(column)}_")
     return is_prefix and not subject(key) and not is_own_key(column, table)
 

@@ -71,7 +71,7 @@ def _matches(
 
 
 def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
-    """The usual running aggregates, for rows that are sorted by code and time."""
+    """Yields common rolling and cumulative label aggregates. Rows must be in key, time order."""
     ends = np.arange(len(labels)) + 1
     first, last = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
     spans = [(ends - length, ends) for length in _LENGTHS]
@@ -113,7 +113,7 @@ def _misfit(values: Floats, guesses: Floats, rows: Ints) -> float:
 
 
 def _residual_variance(values: Floats, guesses: Floats) -> Floats:
-    """One minus the squared correlation with each column of guesses."""
+    """Returns 1 - r² between ``values`` and each column of ``guesses``."""
     values, guesses = values - values.mean(), guesses - guesses.mean(axis=0)
     scales = (values @ values) * np.einsum("ij,ij->j", guesses, guesses)
     products = np.einsum("i,ij->j", values, guesses)

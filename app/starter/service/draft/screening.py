@@ -10,10 +10,10 @@ from tondo.app.starter.service.draft.leaks import Evidence
 
 
 class Screening:
-    """Collects the excluded columns with their reasons (``left_out``), and ``notes``.
+    """Collects column exclusions (``left_out``) and notes for the init report.
 
-    Columns are reported under the names that they have in the user's files: ``origins`` maps the
-    columns of prepared tables to those. ``suspects`` are left out as leaks or as misleading.
+    ``origins`` maps derived columns to the original columns, whose names appear in the report.
+    ``suspects`` lists the columns excluded as leaky or misleading.
     """
 
     def __init__(
@@ -32,7 +32,7 @@ class Screening:
         self._kept = set(guidance.keep)
 
     def origin(self, table: str, name: str) -> ColumnName:
-        """The table and the column in the user's files that a column comes from."""
+        """Returns the original (table, column) that a column was derived from."""
         return self._origins.get((table, name), (table, name))
 
     def label(self, table: str, name: str) -> str:
@@ -41,17 +41,17 @@ class Screening:
         return name if table == self._main else f"{table}.{name}".removesuffix(".")
 
     def keeps(self, table: str, name: str) -> bool:
-        """Whether the user wants the model to read this column as it is."""
+        """Checks whether the user explicitly kept a column as a feature."""
         return self.origin(table, name) in self._kept
 
     def keeps_table(self, table: str, reason: str) -> bool:
-        """Whether the user says that the rows of a suspicious table are known in advance."""
+        """Checks whether the user keeps a possibly leaky table, prompting if necessary."""
         if (table, "") not in self._kept and self._confirms(table, reason):
             self._kept.add((table, ""))
         return (table, "") in self._kept
 
     def leave_out(self, table: str, name: str, reason: str) -> None:
-        """Records why the model does not read a column."""
+        """Records a column's exclusion reason and removes any warnings about the column."""
         label = self.label(table, name)
         self.left_out.setdefault(label, reason)
         self.notes = [text for text in self.notes if self._warnings.get(text) != label]
@@ -82,7 +82,7 @@ class Screening:
         return f"it seems to be computed from {name} of all rows with the same {' and '.join(key)}"
 
     def note(self, text: str) -> None:
-        """Adds a sentence for the user, unless it is empty or already there."""
+        """Adds a note to the report, ignoring empty and duplicate notes."""
         if text and text not in self.notes:
             self.notes.append(text)
 

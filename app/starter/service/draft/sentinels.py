@@ -1,4 +1,4 @@
-"""Points out numbers such as -9999 that probably stand for a missing value."""
+"""Detects sentinel values, such as -9999, that probably represent missing data."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ def sentinel_notes(table: Table) -> Iterator[str]:
                 f"{' or '.join(f'{value:.12g}' for value in distinct[is_sentinel])} in "
                 f"{counts[is_sentinel].sum():,} rows, and otherwise between {rest[0]:.12g} and "
                 f"{rest[-1]:.12g}. It is used as a number. If it means that the value is missing, "
-                "empty those cells and run init again."
+                "clear those cells and run init again."
             )
 
 
 def real_times(times: Ints) -> Ints:
-    """The event times without placeholders such as 1900-01-01 and 9999-12-31."""
+    """Filters out placeholder timestamps such as 1900-01-01 and 9999-12-31."""
     times = times[is_plausible(times)]
     distinct = np.unique(times)
     if len(distinct) < 20 or distinct[1] - distinct[0] < max(3650 * DAY, 2 * np.ptp(distinct[1:])):
@@ -53,7 +53,7 @@ def real_times(times: Ints) -> Ints:
 
 
 def early_time_notes(table: Table, time: str) -> Iterator[str]:
-    """A note if the first event time, such as 1900-01-01, is long before all others."""
+    """Warns if the earliest event time looks like a placeholder, such as 1900-01-01."""
     if time not in table.columns:
         return
     times = table.columns[time].times
@@ -63,5 +63,5 @@ def early_time_notes(table: Table, time: str) -> Iterator[str]:
     yield (
         f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "
         f"before all its other times in {counts[0]:,} of {table.rows:,} rows. If that is a "
-        "placeholder, empty those cells and run init again."
+        "placeholder, clear those cells and run init again."
     )

@@ -39,7 +39,7 @@ def series_key(
         fraction, 20 / times.max(initial=1)
     )
     rows = np.flatnonzero((times >= 0) & is_sampled[times])
-    moments = take(table.columns[time], rows).values
+    timestamps = take(table.columns[time], rows).values
     max_active = int(np.bincount(times[rows]).max())
     names = [n for n in columns if table.columns[n].is_key and not table.columns[n].is_unique]
     names.sort(
@@ -53,7 +53,9 @@ def series_key(
         for key in itertools.combinations(names, size):
             if any(uniqueness == 1 and set(k) < set(key) for k, (uniqueness, _) in stable.items()):
                 continue
-            uniqueness = count_groups(group_codes([moments, *(values[n] for n in key)])) / len(rows)
+            uniqueness = count_groups(group_codes([timestamps, *(values[n] for n in key)])) / len(
+                rows
+            )
             if uniqueness > _MIN_UNIQUE:
                 count = count_groups(group_codes([values[name] for name in key]))
                 is_named = all(name in ids or table.columns[name].dtype == "str" for name in key)
@@ -76,13 +78,13 @@ def series_key(
     chosen = tuple(name.strip() for name in answer.split(","))
     if set(chosen) <= set(names):
         return chosen
-    hint = "Add up the rows of each series and time in the file"
+    hint = "Aggregate the file to one row per series and timestamp"
     if guesses:
-        hint = f"Name them, for example with --key {guesses[0]}"
+        hint = f"Specify them, for example with --key {guesses[0]}"
     elif len(table.files) > 1:
         hint = (
             f"If each file is a series, put it into a folder named like {table.name}/store=1. "
-            "Otherwise add up the rows of each series and time"
+            "Otherwise aggregate to one row per series and timestamp"
         )
     raise BadInput(
         f"{table.name} has several rows at one {time}, and it is not clear which columns tell "
@@ -92,7 +94,7 @@ def series_key(
 
 
 def _named_key(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
-    """The ids such as ``sensor_id`` that together leave each series several rows."""
+    """Builds a series key from id columns, keeping an average of 10 or more rows per series."""
     key: list[str] = []
     for name in sorted(ids, key=lambda name: table.columns[name].distinct):
         if names_an_entity(name) or name.endswith("id"):

@@ -1,4 +1,4 @@
-"""Recognizes rows of a linked table that were written later than their time suggests."""
+"""Detects linked rows that contain data from after their timestamp."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ def has_some_dates(times: Column, zone: str) -> bool:
 def changes_with_outcome(
     column: Column, entity: Column, times: Floats, rows: Ints, evidence: Evidence
 ) -> bool:
-    """Whether a running value, such as a team's points, already includes the outcome of its row.
+    """Checks whether a running total, such as a team's points, includes its row's label.
 
-    Then its last change says much more about the outcome than its next change, or than the value
-    itself. ``rows`` has the row of ``column`` for each row of the evidence.
+    If so, the preceding change predicts the label much better than the next change or the total
+    itself. ``rows`` maps evidence rows to indices in ``column``.
     """
     codes, values = group_codes([entity.values]), numbers(column)
     order = np.lexsort((times, codes))

@@ -18,5 +18,5 @@ def word(name: str) -> str:
 
 
 def literal(value: object) -> str:
-    """A string or number as Python source."""
+    """Formats a string or number as a Python literal."""
     return json.dumps(value, ensure_ascii=False)

@@ -12,22 +12,22 @@ from tondo.app.starter.service.draft.tables import Table
 
 
 def random_split_note(table: Table, by: Sequence[str]) -> str:
-    """The note for a table without subjects or a time, whose rows are identified ``by`` columns."""
+    """Returns a note that explains a random split on the columns ``by``."""
     has_repeats = count_groups(key_codes(table, by)) < 0.9 * table.rows
     together = f", keeping those with the same {' and '.join(by)} together" if has_repeats else ""
     rows = "rows with new combinations of them," if has_repeats else "more rows"
     return (
         f"Rows are split at random{together}, so the score holds for {rows} from the same "
         "subjects and period. To test on new subjects, add --key COLUMN; on later rows, "
-        f"--time COLUMN. Both take columns of {table.name}."
+        f"--time COLUMN. Both options accept columns of {table.name}."
     )
 
 
-def group_split_notes(table: Table, key: Sequence[str], why: str) -> Iterator[str]:
-    """The notes for a split that keeps groups together. ``why`` is a clause, or empty."""
+def group_split_notes(table: Table, key: Sequence[str], reason: str) -> Iterator[str]:
+    """Yields a note that explains a group split. ``reason`` is an optional clause to insert."""
     names = " and ".join(key)
     yield (
-        f"Rows with the same {names} stay together{why}: the model is tested on groups that it "
+        f"Rows with the same {names} stay together{reason}: the model is tested on groups that it "
         "was not trained on. Use --key to choose another column."
     )
 
@@ -44,7 +44,7 @@ def memorized_note(table: Table, memorized: MemorizedGroups, *, is_held_out: boo
         return f"A {scores}."
     columns = [table.columns[name] for name in key]
     if not key:
-        option = "add a column that names their subject or time, and pass it to --key or --time"
+        option = "add a column with their subject or timestamp, and pass it to --key or --time"
     elif all(column.is_key or has_whole_numbers(column) for column in columns):
         option = f"add --key {','.join(key)}"
     else:

@@ -30,7 +30,7 @@ _SAMPLE = 50_000
 _MIN_GROUPS, _MIN_PEOPLE = 20, 6
 _MIN_REPEATS, _FEW_GROUPS = 10, 60
 _SAME, _ALIKE = 0.9, 0.1
-"""Agreements within groups: nearly equal rows, and more than chance."""
+"""Within-group agreement thresholds for near-identical and for correlated rows."""
 _MEASUREMENTS, _MAX_LEVELS = 8, 100
 _LARGEST_GROUP = 0.2
 """A value in more than this fraction of rows is a default or a cap, not a subject."""
@@ -58,9 +58,10 @@ def find_subject(
     ids: Mapping[str, tuple[str, ...]],
     key: Sequence[str],
 ) -> Subject | None:
-    """The subject whose rows are most alike, or that of ``key``; None if rows are independent.
+    """Finds the entity to group by when splitting, or None if rows are independent.
 
-    ``ids`` maps each id to its whole key, which may include a tenant.
+    ``key`` overrides the detection. ``ids`` maps each id column to its full key, which may include
+    a tenant.
     """
     outcomes = replace(outcome, column=_head(outcome.column)).numbers()
     if key:
@@ -89,8 +90,8 @@ def find_subject(
             is_subject = is_person or same_label or is_alike
         else:
             signals = [*repeated, *([outcomes[:, 0]] if same_label else [])]
-            is_spread = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
-            is_subject = is_spread and any(is_arbitrary(column, values) for values in signals)
+            is_balanced = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
+            is_subject = is_balanced and any(is_arbitrary(column, values) for values in signals)
         if not is_subject:
             continue
         if column.known >= (0.8 if same_label else _MIN_FILLED) * len(codes):
@@ -102,12 +103,12 @@ def find_subject(
 
 
 def _may_be_people(column: Column) -> bool:
-    """Whether a column is named like a person, or is a bare ``id`` that nevertheless repeats."""
+    """Checks whether a column's name suggests a person or is just ``id``."""
     return names_a_person(column.name) or column.name == "id"
 
 
 def _head(column: Column) -> Column:
-    """The first rows: unlike a random sample, they keep adjacent rows of a subject together."""
+    """Returns a column's first rows. Random sampling would break up adjacent groups."""
     return (
         column if len(column.values) <= _SAMPLE else replace(column, values=column.values[:_SAMPLE])
     )
@@ -121,7 +122,7 @@ def _groupings(columns: Sequence[Column]) -> Iterator[Column]:
 
 
 def has_one_outcome(agreement: float, outcome: Outcome) -> bool:
-    """Whether this ``group_agreement`` means that the rows of a group share their outcome."""
+    """Checks whether a ``group_agreement`` score implies one label per group."""
     # A quantity may legitimately be almost constant, as latitude is within a state.
     return agreement > (0.999 if outcome.answer == "value" else _SAME)
 
@@ -144,10 +145,12 @@ def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float)
 
     def imbalance(seed: int) -> float:
         parts = RandomSplit(tuple(by), validate, test, seed).bounds()
-        shares = {
+        fractions = {
             name: len(select_split(rows, "", part)) / len(rows) for name, part in parts.items()
         }
-        return max(abs(shares["validate"] / validate - 1), abs(shares["test"] / test - 1), 0.4)
+        return max(
+            abs(fractions["validate"] / validate - 1), abs(fractions["test"] / test - 1), 0.4
+        )
 
     return min(range(40), key=imbalance)
 
@@ -171,9 +174,9 @@ def row_identity(table: Table, outcome: Column) -> list[str]:
 
 
 def repeat_by_chance(table: Table, names: Sequence[str]) -> bool:
-    """Whether rows are equal in these columns only because they have few possible values.
+    """Checks whether duplicates in these columns are explained by low cardinality.
 
-    A split by them would test on other combinations, such as first-class women, than it trains on.
+    Splitting on such columns would hold out whole segments, such as first-class women.
     """
     sizes = [table.columns[name].distinct for name in names]
     groups = count_groups(key_codes(table, names))

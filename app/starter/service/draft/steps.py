@@ -1,4 +1,4 @@
-"""The steps from the user's files to a prepared table, which prepare.py repeats."""
+"""Data preparation steps, recorded by init and replayed by prepare.py."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ Pairs = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Reads the files of a table. It is always the first step.
+    """Reads a table's files. This is always the first step.
 
-    A row is dropped if a later file has one that is equal in the columns ``same``, if any.
-    The ids ``per_file`` get the name of their file as a prefix.
+    Rows are deduplicated across files on the ``same`` columns, and the last file wins. Ids in the
+    ``per_file`` columns are prefixed with their file's label.
     """
 
     table: str
@@ -22,14 +22,14 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class DropDuplicates:
-    """Keeps the first of the rows that are equal in these columns."""
+    """Deduplicates rows on ``columns``, keeping the first occurrence."""
 
     columns: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """Gives a key the type of the column that it is linked with."""
+    """Casts a key column to match the type on the other side of a join."""
 
     column: str
     dtype: str
@@ -51,7 +51,7 @@ class AddRowNumber:
 
 @dataclass(frozen=True, slots=True)
 class AddTime:
-    """Adds ``column``, a time; ``parts`` pairs units such as "year" with their columns."""
+    """Builds a timestamp column from ``parts``, a sequence of (unit, column) pairs."""
 
     column: str
     parts: Pairs
@@ -60,7 +60,7 @@ class AddTime:
 
 @dataclass(frozen=True, slots=True)
 class AddTimeOfDay:
-    """Moves the times of day in ``clock`` into the dates in ``column``."""
+    """Combines the date in ``column`` with the time of day in ``clock``."""
 
     column: str
     clock: str
@@ -69,7 +69,7 @@ class AddTimeOfDay:
 
 @dataclass(frozen=True, slots=True)
 class FillStart:
-    """Replaces the blank starts of validity periods with an early date."""
+    """Fills missing start dates of validity periods with 1900-01-01."""
 
     column: str
 
@@ -84,7 +84,7 @@ class MarkFilled:
 
 @dataclass(frozen=True, slots=True)
 class AddPeriodEnd:
-    """Adds ``column``, the end of the ``period``, such as a month, that starts at ``start``."""
+    """Adds a column with the end of each row's period, given its ``start`` column."""
 
     column: str
     start: str
@@ -94,7 +94,7 @@ class AddPeriodEnd:
 
 @dataclass(frozen=True, slots=True)
 class LookUp:
-    """Adds columns of the matching row of another table; ``columns`` pairs new and old names."""
+    """Left-joins columns from another table. ``columns`` lists (new, original) names."""
 
     other: Steps
     on: Pairs
@@ -103,7 +103,7 @@ class LookUp:
 
 @dataclass(frozen=True, slots=True)
 class DropLater:
-    """Drops the rows whose ``time`` is after ``other_time`` of their row in another table."""
+    """Drops rows whose ``time`` is after the joined row's ``other_time``."""
 
     other: Steps
     on: Pairs

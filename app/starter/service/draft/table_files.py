@@ -1,4 +1,4 @@
-"""Decides which files form a table: a single file, a folder, or a file for each month."""
+"""Groups input files into tables, such as monthly exports of the same data."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _PERIODS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "ba
 _VERSION = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
 """Matches names of probable copies, which would duplicate rows if concatenated."""
 _VALUE = re.compile(r"-?\d[-+\d.,:/ TZ]*")
-"""A number or a time."""
+"""Matches a number or timestamp, which is unlikely to be a header."""
 _MIN_COLUMN_OVERLAP = 0.6
 """The fraction of columns that files must share to form one table."""
 
@@ -61,7 +61,7 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
 
 
 def _candidate_paths(path: Path) -> Iterator[Path]:
-    """The files and folders that may each be a table."""
+    """Yields each file or folder at ``path`` that could be a table."""
     inside = [each for each in sorted(path.iterdir()) if _has_data(each)] if path.is_dir() else []
     if not inside or any(map(is_partition, inside)):
         yield path

@@ -56,7 +56,7 @@ SERIES = "series"
 
 @dataclass(frozen=True)
 class Column:
-    """A column of a table, under the name that definitions use."""
+    """A typed column with a normalized name."""
 
     name: str
     dtype: DType
@@ -64,7 +64,7 @@ class Column:
 
     @cached_property
     def distinct(self) -> int:
-        """The number of different values."""
+        """The number of distinct non-null values."""
         if "<" in self.dtype:  # Arrow cannot compare lists
             return len(set(map(repr, self.values.drop_null().to_pylist())))
         return int(pc.count_distinct(self.values, mode="only_valid").as_py())
@@ -135,12 +135,12 @@ class Table:
 
     @property
     def is_complete(self) -> bool:
-        """Whether all rows were read, and not only the first of a very large table."""
+        """Whether the table was read in full rather than truncated at the size limit."""
         size = sum(column.values.nbytes for column in self.columns.values())
         return self.rows < MAX_ROWS or size < 0.9 * MAX_BYTES
 
     def schema(self) -> dict[str, DType]:
-        """The columns with their types."""
+        """Returns a mapping from column name to type."""
         return {name: column.dtype for name, column in self.columns.items()}
 
     def copy_to(self, folder: Path) -> None:
@@ -154,7 +154,7 @@ class Table:
             shutil.copyfile(path, copy)
 
     def relative_paths(self) -> list[Path]:
-        """The paths of the files below their common folder."""
+        """Returns the file paths relative to their common parent folder."""
         paths = [Path(os.path.abspath(path)) for path in self.files]
         root = Path(os.path.commonpath([path.parent for path in paths]))
         while is_partition(root):  # such folders are columns
@@ -162,14 +162,14 @@ class Table:
         return [path.relative_to(root) for path in paths]
 
     def with_note(self, note: str) -> Table:
-        """The table with one more note for the user."""
+        """Returns a copy of the table with a note appended."""
         return replace(self, notes=[*self.notes, note])
 
     def as_one_series(self) -> Table:
         """Returns the table with a constant key column, since history features need a key."""
-        same = Column(SERIES, "str", pa.array([SERIES] * self.rows))
+        key_column = Column(SERIES, "str", pa.array([SERIES] * self.rows))
         steps = (*self.steps, AddConstant(SERIES))
-        return replace(self, columns={SERIES: same, **self.columns}, steps=steps)
+        return replace(self, columns={SERIES: key_column, **self.columns}, steps=steps)
 
 
 def read_tables(
@@ -179,17 +179,20 @@ def read_tables(
     predict: str = "",
     codes: Sequence[str] = (),
 ) -> list[Table]:
-    """The tables in files and folders; see ``table_files``.
+    """Reads files and folders into typed tables, grouped by ``table_files``.
 
-    ``time`` and ``predict`` are the columns that the user named, if any; numbers in the first are
-    read as times. The columns ``codes`` are text unless they have only integers. Raises NotFound
-    for a missing path, and BadInput for files that cannot be read or whose values are ambiguous.
+    Raises NotFound for a missing path, and BadInput for unreadable or ambiguous data.
+
+    Args:
+        time: Columns to parse as timestamps, even if they are numeric.
+        predict: The target column, if known.
+        codes: Id columns, which are read as strings unless all values are integers.
     """
     groups = table_files(paths, format)
     names = [group.name for group in groups]
     for name in names:
         if names.count(name) > 1:
-            raise BadInput(f"two files would become the table {name}", "Rename one of them.")
+            raise BadInput(f"multiple files map to the table name {name}", "Rename one of them.")
     if not groups:
         raise BadInput("no data files found", "Specify them with --data.")
     times = [time] if isinstance(time, str) else time
@@ -217,20 +220,20 @@ def _read(
     files = group.files
     if not any(file.kind == "workbook" for file in files):
         format = replace(format, sheet=None)
-    raws = raw_columns(files, format)
-    for raw in raws:
+    raw_cols = raw_columns(files, format)
+    for raw in raw_cols:
         raw.is_code = is_code(raw)
         require_one_decimal_sign(raw)
-    require_one_encoding(raws, format.encoding)
-    inferred = table_types(raws, format, is_time, is_outcome)
+    require_one_encoding(raw_cols, format.encoding)
+    inferred = table_types(raw_cols, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
     times = [name for name, finding in findings.items() if finding.dtype == "time"]
     reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
     notes += zone_notes
-    stored_zone = _stored_zone(raws)
-    samples = {raw.name: time_samples(raw) for raw in raws if raw.name in times}
+    stored_zone = _stored_zone(raw_cols)
+    samples = {raw.name: time_samples(raw) for raw in raw_cols if raw.name in times}
     optional, scientific = [], {}
-    for raw in raws:
+    for raw in raw_cols:
         notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
         notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
         notes += damaged_code_notes(raw, findings[raw.name])
@@ -239,8 +242,8 @@ def _read(
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
             if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
-                why = f"only {len(raw.files)} of the {len(files)} files have it"
-                findings[raw.name] = Finding(None, why)
+                reason = f"only {len(raw.files)} of the {len(files)} files have it"
+                findings[raw.name] = Finding(None, reason)
             else:
                 optional.append(raw.name)
                 more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
@@ -273,7 +276,7 @@ def _read(
         format=final,
         zone="" if final.times == reading.times else "UTC",
         local_zone=format.zone or stored_zone,
-        headers={raw.name: raw.header for raw in raws},
+        headers={raw.name: raw.header for raw in raw_cols},
         notes=notes,
         files=[file.path for file in files],
         unread_times=inferred.unread_times,
@@ -284,16 +287,16 @@ def _read(
 
 
 def _stored_zone(raws: Sequence[RawColumn]) -> str:
-    """The region, such as Asia/Tokyo, in the types of a table's times; "" unless they agree."""
+    """Returns the time zone shared by all typed timestamps, such as Asia/Tokyo, or ""."""
     zones = {getattr(part.type, "tz", None) for raw in raws for part in raw.typed} - {None}
     zone = str(zones.pop()) if len(zones) == 1 else ""
     return zone if "/" in zone else ""
 
 
 def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
-    """The files that lack a column. JSON omits fields that have no value."""
-    having = {file.path for file in raw.files}
-    return [file for file in files if file.path not in having and file.kind != "json"]
+    """Returns the files missing a column, except JSON files, which may omit null fields."""
+    paths = {file.path for file in raw.files}
+    return [file for file in files if file.path not in paths and file.kind != "json"]
 
 
 def _typed(
@@ -307,9 +310,7 @@ def _typed(
     while True:
         types = {name: finding.dtype for name, finding in findings.items() if finding.dtype}
         if not types:
-            raise BadInput(
-                f"{files[0].name} has no rows that can be read", _unreadable_hint(findings)
-            )
+            raise BadInput(f"{files[0].name} has no readable rows", _unreadable_hint(findings))
         format = replace(
             format,
             units={name: findings[name].unit for name in types if findings[name].unit},
@@ -336,7 +337,7 @@ def _unreadable_hint(findings: Mapping[str, Finding]) -> str:
     for name, finding in findings.items():
         if finding.why != NO_VALUES:
             return f"Column {name}: {finding.why}"
-    return "Check that it was written completely."
+    return "Check that the file is not empty or truncated."
 
 
 def _first_rows(

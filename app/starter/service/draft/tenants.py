@@ -25,7 +25,7 @@ _MAX_CANDIDATES, _MAX_LISTED = 8, 3
 
 @dataclass(frozen=True, slots=True)
 class _Candidate:
-    """A column that may be the tenant of a key, with the evidence for that, if any."""
+    """A candidate tenant column for a key, with any supporting evidence."""
 
     key: ColumnName
     tenant: str
@@ -40,7 +40,7 @@ class _Candidate:
 class Tenants:
     """Detects each key's tenant, records it in ``links`` and links the tenant columns.
 
-    ``notes`` say what was decided.
+    ``notes`` explains these decisions to the user.
     """
 
     def __init__(
@@ -149,24 +149,26 @@ class Tenants:
             others = [each for each, _ in columns if each != table.name]
             is_common = any(self._counterpart(table.name, tenant, each) for each in others)
             if is_main and set(self._guidance.key) == {tenant, name} and not scopes.is_unique:
-                yield _Candidate(key, tenant, "Both are named by --key", is_certain=True)
+                yield _Candidate(key, tenant, "Both were passed to --key", is_certain=True)
             elif scopes.is_unique:
                 if is_list and (others or is_id):
-                    why = f"In {table.name}, it takes both to identify a row"
+                    reason = f"In {table.name}, both columns are needed to identify a row"
                     is_alone = not (others or lasts) and bool(stem(name))
-                    yield _Candidate(key, tenant, why, is_common or is_alone)
+                    yield _Candidate(key, tenant, reason, is_common or is_alone)
             elif attributes := scopes.attributes(over_time=lasts):
-                why = f"In {table.name}, it takes both to determine {attributes[0]}"
+                reason = f"In {table.name}, both columns are needed to determine {attributes[0]}"
                 is_strong = names_an_entity(tenant) or len(attributes) > 1
                 if event_time(table) in attributes:  # as for any two keys that rarely meet twice
                     is_strong = scopes.counts_events
-                yield _Candidate(key, tenant, why, is_strong and bool(event_time(table) or is_id))
+                yield _Candidate(
+                    key, tenant, reason, is_strong and bool(event_time(table) or is_id)
+                )
             elif is_common and not is_main and (levels := scopes.levels()):
-                why = f"In {table.name}, {levels[0]} is only alike in rows that share both"
+                reason = f"In {table.name}, {levels[0]} is consistent only when both columns match"
                 # The same item may well have an unrelated stock in each store.
                 is_strong = names_a_person(name) or not is_id
                 is_everywhere = all(self._counterpart(table.name, tenant, each) for each in others)
-                yield _Candidate(key, tenant, why, is_strong and is_everywhere)
+                yield _Candidate(key, tenant, reason, is_strong and is_everywhere)
             elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
                 yield _Candidate(key, tenant, f"The numbering restarts in each {tenant}")
 
@@ -192,7 +194,7 @@ class Tenants:
         return columns[:_MAX_CANDIDATES]
 
     def _counterpart(self, table: str, tenant: str, other: str) -> str:
-        """The column that has the tenants of ``table`` in another table, or ""."""
+        """Returns the matching tenant column in the table ``other``, or ""."""
         linked = [name for each, name in self._links.same_keys((table, tenant)) if each == other]
         has_namesake = tenant in self._tables[other].columns and (other, tenant) != self._predicted
         if has_namesake and self._column((other, tenant)).is_key:
@@ -209,10 +211,10 @@ class Tenants:
         for link in [each for each in links.certain if each.source in tenants]:
             ends = [(key[0], tenants[key]) for key in (link.source, link.target)]
             if lacking := [each for each, column in ends if not column]:
-                why = f"{lacking[0]} has no {tenant} to say which {name} is meant"
+                reason = f"{lacking[0]} has no {tenant} to say which {name} is meant"
                 links.certain.remove(link)
-                links.mismatched[link] = why
-                self.notes.append(f"Check: {why}, so this link is skipped. Add that column.")
+                links.mismatched[link] = reason
+                self.notes.append(f"Check: {reason}, so this link is skipped. Add that column.")
             elif Link(ends[0], ends[1]) not in links.certain:
                 links.certain.append(Link(ends[0], ends[1]))
 

@@ -1,4 +1,4 @@
-"""Recognizes columns of times in text and in numbers, and the order of day and month."""
+"""Detects timestamps in string and numeric columns and infers the date format."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _DATE_NAME = re.compile(
     r"|^(at|dt|ts|dob|when|created|updated|modified)$|^(valid|effective)_(from|to|until)$"
 )
 _TIME_NAME = re.compile(r"time|epoch|unix")
-"""Names of times that are also used for durations."""
+"""Matches column names that could mean either a timestamp or a duration."""
 _SERIALS = (3_654, 73_051)
 _RECENT_SERIALS = (36_526, 51_136)
 """Day numbers of spreadsheets: 1910 to 2100, and 2000 to 2040."""
@@ -46,7 +46,7 @@ _OPEN_ENDS = (
     (1900e4, 2100e4, [*_OPEN_DATES]),
     (1900e10, 2100e10, [day * 10**6 + time for day in _OPEN_DATES for time in (0, 23_59_59)]),
 )
-"""The range of real times in each notation, and the numbers for "always" and "forever"."""
+"""The (minimum, maximum, open-ended sentinels) for each numeric date format."""
 _PLACEHOLDER = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
 _YEARS = (1_500, 2_200)
 _MIN_DAYS, _MIN_ROWS = 20, 100
@@ -68,7 +68,7 @@ def are_years(numbers: pa.Array) -> bool:
 def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str | None, str]:
     """Infers the field order of dates such as 01/02/2025 and returns it with a note.
 
-    Returns None if it has no such dates. Raises BadInput if several orders fit, or none fits all.
+    The order is None if no such dates exist. Raises BadInput if it is ambiguous or inconsistent.
     """
     orders, example = set(ORDERS), None
     for raw, column, values in columns:
@@ -84,7 +84,7 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
             raise BadInput(
                 f"{raw.location_of(text)}: {raw.name} has dates such as {text!r} in another order "
                 f"than {example[0].name}",
-                "Write all dates in the same order, or as 2025-01-31.",
+                "Use the same field order for all dates, or format them as 2025-01-31.",
             )
         orders &= fitting
     if example is None:
@@ -93,7 +93,7 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
     if len(orders) > 1:
         options = " or ".join(f"--dates {order}" for order in ORDERS if order in orders)
         raise BadInput(
-            f"{raw.location_of(text)}: {raw.name} is {text!r}, which can be read in several ways",
+            f"{raw.location_of(text)}: {raw.name} is {text!r}, which is an ambiguous date",
             f"Specify the order with {options}.",
         )
     (order,) = orders
@@ -103,7 +103,7 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
 def readings(
     column: Column, values: Values
 ) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
-    """The distinct times in each order that fits; none if the order does not matter."""
+    """Parses the dates in each plausible field order. Returns {} if the order is irrelevant."""
     times = {}
     for order in (
         sorted(_fitting_orders(column, values)) if values.share(_AMBIGUOUS_DATE) >= MOSTLY else ()
@@ -115,7 +115,7 @@ def readings(
 
 
 def _fitting_orders(column: Column, values: Values) -> set[str]:
-    """The orders in which the fewest values are invalid."""
+    """Returns the date field orders that produce the fewest parse errors."""
     mistakes, spans = {}, {}
     for order in ORDERS:
         ordered = replace(column, format=replace(column.format, dates=order))
@@ -152,12 +152,12 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
         return finding
     text = next(iter(errors))
     problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
-    hint = "Write times like 2025-01-31 or 2025-01-31T10:00:00+01:00."
+    hint = "Format timestamps as 2025-01-31 or 2025-01-31T10:00:00+01:00."
     day_first, month_first = (first_cell(raw, pattern) for pattern in _PROVEN_ORDERS)
     if day_first and month_first:
         problem = f"the dates mix day-first and month-first order: {day_first}, but {month_first}"
     elif column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
-        hint = f"Check --dates {column.format.dates}, or write times like 2025-01-31."
+        hint = f"Check --dates {column.format.dates}, or format dates as 2025-01-31."
     if is_required:
         raise BadInput(problem, hint)
     if _DATE_NAME.search(raw.name) or _TIME_NAME.search(raw.name):
@@ -166,7 +166,7 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
 
 
 def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]:
-    """The first or last time if its year is probably mistyped, such as 2062 for 2026."""
+    """Returns extreme timestamps whose year is probably a typo, such as 2062 for 2026."""
     if len(texts) < _MIN_DAYS or values.rows < _MIN_ROWS:
         return []
     times = _micros(column, texts)
@@ -183,10 +183,10 @@ def _outlier_times(column: Column, values: Values, texts: pa.Array) -> list[str]
 def numbers_as_times(
     name: str, column: Column, numbers: pa.Array, *, is_required: bool
 ) -> Finding | None:
-    """Recognizes 20250131, seconds since 1970 and a spreadsheet's day numbers; None for others.
+    """Detects YYYYMMDD dates, Unix timestamps and spreadsheet serial dates, or returns None.
 
-    As amounts and ids can look the same, the column's name or the order of its values must also
-    suggest times. If that is not so but they may be, the finding has no type and only a note.
+    Amounts and ids can look the same, so the column's name or sort order must also suggest
+    timestamps. An ambiguous column produces a finding with a note but no type.
     """
     values = numbers.drop_null().cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
     values = values[~np.isnan(values)]
@@ -200,21 +200,21 @@ def numbers_as_times(
         if column.format.dates == SERIAL and is_time:
             return Finding("time", is_serial=True)
         if column.format.dates in (None, SERIAL) and is_date and (is_required or high > 30_000):
-            note = f"Numbers in {name} are read as a spreadsheet's dates."
+            note = f"Numbers in {name} are read as spreadsheet serial dates."
             return Finding("time", is_serial=True, notes=[note])
-        return _ambiguous_finding(name, "a spreadsheet's dates") if is_recent else None
+        return _ambiguous_finding(name, "spreadsheet serial dates") if is_recent else None
     if is_required and column.format.unit:
         return Finding("time")
-    is_written_out = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
+    is_compact_date = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
     stamps = are_stamps(numbers)
     has_stamps = not column.format.unit and stamps.true_count == len(values)
-    is_written_out = is_written_out or has_stamps
+    is_compact_date = is_compact_date or has_stamps
     first, last = _RECENT_SECONDS
     is_recent = any(first * size <= low and high < last * size for size in UNITS.values())
-    if not (is_written_out or is_recent or is_date):
+    if not (is_compact_date or is_recent or is_date):
         return None
     # Dates such as 950324 depend on the order of their parts, and are read by read_short_times.
-    if high < 1e8 and not (is_written_out or column.format.unit or column.format.dates == SERIAL):
+    if high < 1e8 and not (is_compact_date or column.format.unit or column.format.dates == SERIAL):
         return None
     try:
         times = _micros(column, numbers.filter(pc.equal(numbers, numbers)))
@@ -228,7 +228,7 @@ def numbers_as_times(
         return Finding("time")
     has_many_days = len(np.unique(times // DAY)) >= _MIN_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
-    if has_many_days and (is_written_out or np.all(np.diff(values) >= 0)):
+    if has_many_days and (is_compact_date or np.all(np.diff(values) >= 0)):
         return Finding("time", notes=[f"Numbers in {name} are read as times."])
     return _ambiguous_finding(name, "times")
 

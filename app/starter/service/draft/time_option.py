@@ -32,11 +32,11 @@ class TimeChoice:
     timeless: frozenset[str]
 
     def require_certain(self, table: Table, *, is_main: bool) -> None:
-        """Raises BadInput if a table that is used without a time may have one after all."""
-        doubts = [each for each in table.unread_times if not (is_main and each.may_be_category)]
-        if table.name in self.timeless or not doubts:
+        """Raises BadInput if a table treated as untimed may have an unparsed time column."""
+        candidates = [each for each in table.unread_times if not (is_main and each.may_be_category)]
+        if table.name in self.timeless or not candidates:
             return
-        unread = doubts[0]
+        unread = candidates[0]
         option = "none" if is_main else shlex.quote(f"{table.name}=none")
         effect = "the model is tested on random rows" if is_main else "all its rows count"
         raise BadInput(
@@ -76,12 +76,12 @@ def read_time_options(
         if table.name != main.name and (usual := time_of_events(table)) != name:
             raise BadInput(
                 f"--time {text} cannot change the time of {table.name}, which is "
-                f"{usual or 'not filled in often enough'}",
+                f"{usual or 'missing in too many rows'}",
                 "Omit this option, or remove that column from the file.",
             )
         is_changed = not any(by_name[table.name].steps == each.steps for each in tables)
         if times.setdefault(table.name, name) != name or is_changed:
-            raise BadInput(f"--time is given twice for {table.name}", "Remove one of them.")
+            raise BadInput(f"--time is repeated for {table.name}", "Remove one of them.")
         by_name[table.name] = table
     timeless = frozenset(table for table, name in times.items() if not name)
     if main.name not in times:
@@ -110,7 +110,7 @@ def read_time_options(
 
 
 def _reserved_columns(table: Table, predicted: ColumnName, guidance: Guidance) -> set[str]:
-    """The columns of a table that other options name."""
+    """Returns the table's columns that are referenced by other options."""
     keys = [(predicted[0], name) for name in guidance.key]
     linked = [end for link in guidance.links for end in link]
     columns = (predicted, *keys, *linked, *guidance.keep)
@@ -133,7 +133,7 @@ def _time_column(
         names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
         if table is main and predicted[1] in names:
             raise BadInput(
-                f"--time names {predicted[1]}, which is the column to predict",
+                f"--time names {predicted[1]}, which is the target column",
                 "Choose another column with --time.",
             )
         dates = [name for name in names if table.columns[name].dtype == "time"]
@@ -146,7 +146,7 @@ def _time_column(
             (clock,) = set(names) - set(dates)
             if clock in _reserved_columns(table, predicted, guidance):
                 raise BadInput(
-                    f"{clock} becomes part of {dates[0]}, so no other option can name it",
+                    f"{clock} becomes part of {dates[0]}, so it cannot be used in another option",
                     f"Remove {clock} from --time or from the other option.",
                 )
             return with_named_time_of_day(table, dates[0], clock), dates[0]

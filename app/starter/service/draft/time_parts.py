@@ -38,7 +38,7 @@ COMBINATIONS = (
     ("year", "quarter"),
     ("year",),
 )
-"""The units that together make a time, the most exact first."""
+"""The combinations of units that form a timestamp, most precise first."""
 _NEARLY_ALL = 0.98
 
 
@@ -77,7 +77,7 @@ def is_calendar_part(name: str) -> bool:
 
 
 def parts_of(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
-    """Combines columns, keyed by unit, into a time."""
+    """Builds timestamps from ``columns``, which maps units such as "year" to column names."""
     parts, year = dict(columns), table.columns[columns["year"]]
     if year.dtype == "float" and len(parts) == 1:
         months = np.asarray(year.values.drop_null()) * 12
@@ -90,13 +90,13 @@ def parts_of(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeP
 
 
 def with_time(table: Table, name: str, parts: TimeParts) -> Table:
-    """The table with a column ``name`` that has the time."""
+    """Returns the table with a timestamp column ``name`` built from ``parts``."""
     step = AddTime(name, tuple(parts.columns.items()), table.format.zone or "UTC")
     return replace(
         table,
         columns={**table.columns, name: replace(parts.values, name=name)},
         steps=(*table.steps, step),
-        changes=(*table.changes, f"has {name}, made of {parts}"),
+        changes=(*table.changes, f"has {name}, built from {parts}"),
     )
 
 

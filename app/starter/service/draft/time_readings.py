@@ -18,7 +18,7 @@ _OTHER_PERIOD = re.compile(r"quart|qtr|week|wk|fiscal|(^|_)fy|season|term|semest
 
 
 def time_samples(raw: RawColumn) -> pa.Array:
-    """Some distinct values of a column as they are written; none if they are stored as times."""
+    """Returns up to 1,000 distinct raw values, or none if the column has a temporal type."""
     values = raw.texts() if raw.parts else raw.typed[0]
     if pa.types.is_temporal(values.type):
         return pa.array([], pa.string())
@@ -26,7 +26,7 @@ def time_samples(raw: RawColumn) -> pa.Array:
 
 
 def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> Iterator[str]:
-    """The range of times that are not written as full dates, and a warning if it is doubtful."""
+    """Reports how partial or numeric dates were parsed, and warns if they are ambiguous."""
     if not len(samples) or times.null_count == len(times):
         return
     if _FULL_DATE.match(example := samples[0].as_py()):
@@ -35,7 +35,7 @@ def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> 
     if _may_not_be_months(name, samples):
         yield (
             f"Check: {start}, which are read as calendar months. If they are quarters, weeks or "
-            "fiscal periods, rows count at the wrong time: write the date on which each begins."
+            "fiscal periods, rows count at the wrong time: use each period's start date instead."
         )
     else:
         yield f"{start}, which are read as times {time_range(times)}."
@@ -50,7 +50,7 @@ def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[s
     if {1, 12} <= hours <= set(range(1, 13)):
         yield (
             f"Check: {table}.{name} has only the hours 1 to 12, but is read on a 24-hour clock. If "
-            "some rows are from the afternoon, write their times like 2025-01-31 14:30."
+            "some rows are from the afternoon, format their timestamps as 2025-01-31 14:30."
         )
     if not pc.equal(pc.minute(local), pc.month(local)).false_count:
         yield f"Check: the minute of {table}.{name} always equals its month. Check its export."

@@ -1,6 +1,6 @@
-"""Points out rows that may be totals of others.
+"""Warns about rows that appear to be totals or subtotals.
 
-Readers see a file piece by piece, and so miss totals whose terms are in another piece or file.
+File readers work in chunks, so they miss totals that span chunks or files.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _MIN_ROWS, _ROUNDING = 5, 0.001
 
 
 def total_notes(table: Table) -> Iterator[str]:
-    """A note for each column that marks some rows as totals, with a word or a blank."""
+    """Yields a note for each column whose values appear to mark total rows."""
     for column in table.columns.values():
         if column.is_key and (note := _note(table, column)):
             yield note
@@ -46,7 +46,7 @@ def _note(table: Table, column: Column) -> str:
 
 
 def _unlabeled_note(table: Table, column: Column) -> str:
-    """A note for a value such as World or store 0, whose rows are the sum of all others."""
+    """Returns a warning if one group, such as World or store 0, sums up all other rows."""
     if not 2 < column.distinct <= column.known / _MIN_ROWS:
         return ""
     codes = group_codes([column.values]) + 1

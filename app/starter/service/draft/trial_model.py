@@ -17,7 +17,7 @@ _NEARLY_PERFECT = 0.98
 
 
 def fit(features: Floats, targets: Floats, **parameters: float) -> Callable[[Floats], Floats]:
-    """Fits boosted trees to a matrix of targets, and returns the function that predicts."""
+    """Fits gradient-boosted trees to a target matrix and returns a predict function."""
     import xgboost
 
     limit = float(np.finfo(np.float32).max)
@@ -60,7 +60,7 @@ class TrialModel:
         return [name for name in ranked if losses[name] > 0.05 * losses[ranked[0]]]
 
     def determining(self) -> list[str]:
-        """The strongest columns if they alone predict almost perfectly; otherwise none."""
+        """Returns the top features if they predict the label almost perfectly, or else []."""
         if not (names := self.strongest()):
             return []
         features, errors = self._fit(names)
@@ -77,7 +77,7 @@ class TrialModel:
         self, names: list[str], **parameters: float
     ) -> tuple[Floats, Callable[[Floats], Floats]]:
         """Fits a model and returns the test features and a squared-error function."""
-        features, tested = np.column_stack([self._columns[name] for name in names]), self._test_size
-        predict = fit(features[tested:], self._targets[tested:], **parameters)
-        expected = self._targets[:tested]
-        return features[:tested], lambda rows: ((predict(rows) - expected) ** 2).sum(axis=1)
+        features, n_test = np.column_stack([self._columns[name] for name in names]), self._test_size
+        predict = fit(features[n_test:], self._targets[n_test:], **parameters)
+        expected = self._targets[:n_test]
+        return features[:n_test], lambda rows: ((predict(rows) - expected) ** 2).sum(axis=1)

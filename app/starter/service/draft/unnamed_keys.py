@@ -1,4 +1,4 @@
-"""Finds numbers that are keys although their names do not say so, such as ShipVia and ReportsTo."""
+"""Detects numeric foreign keys that are not named like ids, such as ReportsTo."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _ROLE = re.compile(
 def unnamed_keys(
     tables: Sequence[Table], links: Links, predicted: ColumnName, guidance: Guidance
 ) -> dict[ColumnName, str]:
-    """The unlinked numbers whose values show them to be keys, each with a note for the user."""
+    """Maps each unlinked integer column that looks like a foreign key to a note."""
     by_name = {table.name: table for table in tables}
     decided = {predicted, *links.columns(), *guidance.keep, *guidance.unlinked, *guidance.ids}
     reached, notes = links.reachable(predicted[0]), {}
@@ -79,10 +79,10 @@ def _self_references(table: Table) -> Iterator[tuple[ColumnName, ColumnName]]:
 
 
 def _is_hierarchy(column: Column, key: Column) -> bool:
-    """Whether following a column from row to row always ends at a row without a value.
+    """Checks whether a column is an acyclic parent reference, with nulls as roots.
 
-    For a quantity, the chance of that is the share of such rows, so they must be rare, unless the
-    keys are too high for a quantity to match them.
+    An ordinary quantity passes with a probability equal to its null fraction. Nulls must therefore
+    be rare, unless the keys are too large to match by accident.
     """
     rows, roots = len(key.values), column.values.null_count
     if not roots or column.distinct < 2:
@@ -116,8 +116,8 @@ def code_assumptions(
     ]
     if names:
         yield (
-            f"These are quantities, so their means make sense: {', '.join(names)}. If one has "
-            f"codes, name it like this: --id {names[0]}."
+            f"These columns are averaged as quantities: {', '.join(names)}. If one has "
+            f"codes, mark it as an id, for example: --id {names[0]}."
         )
 
 
@@ -128,7 +128,7 @@ def quantity_notes(
     screening: Screening,
     guidance: Guidance,
 ) -> Iterator[str]:
-    """Names the whole numbers that are read as quantities, since any of them may be an id."""
+    """Lists the integer columns treated as quantities, so the user can spot any ids."""
     columns = [*inputs]
     for view in views:
         read = view.numbers if isinstance(view, History) else view.features

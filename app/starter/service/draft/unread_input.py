@@ -42,7 +42,7 @@ def _reason(path: Path) -> str:
         return "a symlink with no additional data"
     if path.is_dir():
         return "no data files inside"
-    return "not a known type of data file. If that is data, save it as .csv or .parquet"
+    return "unsupported file type. If that is data, save it as .csv or .parquet"
 
 
 def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str]:
@@ -77,6 +77,6 @@ def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
 
 
 def _first_names(names: Sequence[str]) -> str:
-    """The first few names, and the number of the others."""
+    """Joins names with commas, truncating a long list with "and N more"."""
     more = len(names) - _MAX_NAMES
     return ", ".join(names[:_MAX_NAMES]) + (f" and {more:,} more" if more > 0 else "")

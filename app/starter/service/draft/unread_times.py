@@ -53,10 +53,12 @@ _MIN_MONTHS = 3
 
 @dataclass(frozen=True, slots=True)
 class UnreadTime:
-    """A column that may be the time of a table's rows, but was not read as one.
+    """A possible event time column that was not parsed as a timestamp.
 
-    ``problem`` says why, and ``remedy`` how to have it read. An empty remedy means that it is
-    enough to name the column with ``--time``. Periods such as Fall 2025 ``may_be_category``.
+    Attributes:
+        problem: The reason the column was not parsed.
+        remedy: The suggested fix. Empty if passing the column to ``--time`` is enough.
+        may_be_category: Whether the values could also be categories, such as Fall 2025.
     """
 
     column: str
@@ -109,7 +111,7 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
         raw.name,
         f"{raw.files[0].name}: {raw.name} has values such as {matches[0].as_py()!r}, which cannot "
         "be read as times",
-        "If it is a time, write it like 2025-01-31 or 2025-01-31 14:30.",
+        "If it is a time, format it as 2025-01-31 or 2025-01-31 14:30.",
         may_be_category=are_periods,
     )
 
@@ -129,7 +131,7 @@ def read_short_times(
 ) -> tuple[str, Finding] | UnreadTime:
     """Infers the ``dates`` option and the finding for short dates, if only one format fits.
 
-    ``is_fixed`` says that other columns of the table need the option that ``column`` has.
+    ``is_fixed`` means that other columns depend on the current ``dates`` option.
     """
     values, chosen = Values.of(texts), column.format.dates
     mistakes, times = {}, {}
@@ -143,19 +145,19 @@ def read_short_times(
     readings = [dates for dates, errors in mistakes.items() if len(errors) == min_errors]
     example = values.texts[0].as_py()
     start = f"{raw.files[0].name}: {raw.name} has values such as {example!r}, which"
-    rewrite = "If it is a time, write it like 2025-01-31."
+    rewrite = "If it is a time, format it as 2025-01-31."
     if chosen not in readings:
         if not readings:
             return UnreadTime(raw.name, f"{start} cannot be read as times", rewrite)
         if is_fixed:
-            return UnreadTime(raw.name, f"{start} are not written like its other dates", rewrite)
+            return UnreadTime(raw.name, f"{start} differ in format from the other dates", rewrite)
         if readings[1:]:
-            problem = f"{start} can be read as times in several ways"
+            problem = f"{start} match more than one date format"
             return UnreadTime(raw.name, problem, _dates_hint(readings))
         chosen = readings[0]
         if chosen == MONTHS and _may_be_days(values.texts, times[chosen]):
-            remedy = f"For a month and its year, add --dates {MONTHS}. Days need their year."
-            return UnreadTime(raw.name, f"{start} may be a month with a year or with a day", remedy)
+            remedy = f"For month-year values, add --dates {MONTHS}. Dates must include a year."
+            return UnreadTime(raw.name, f"{start} could be month-year or month-day", remedy)
     how = "as months" if chosen == MONTHS else chosen
     note = f"Values of {raw.name} such as {example!r} are read {how}: see dates= in definitions.py."
     finding = Finding("time", notes=[note])
@@ -169,7 +171,7 @@ def _dates_hint(readings: Sequence[str]) -> str:
 
 
 def _may_be_days(texts: pa.Array, times: pa.Array) -> bool:
-    """Whether Nov-25 may be 25 November: no number is too large, and the months are scattered."""
+    """Checks whether values like Nov-25 could mean November 25 instead of November 2025."""
     if not pc.all(pc.match_substring_regex(texts, rf"\D{_DAY}$")).as_py():
         return False
     months = np.unique(np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]"))

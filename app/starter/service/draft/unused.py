@@ -26,7 +26,7 @@ def unused_tables(
             holder = routes.merged[holder]
         if name in links.apart:
             reasons[name] = (
-                f"it seems to have other rows of the same kind as {main}, like a test set. If "
+                f"it seems to be another split of {main}, like a test set. If "
                 f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
             )
         elif name not in reached:
@@ -46,9 +46,9 @@ def unused_tables(
 
 def _direct_link(name: str, main: str, links: Links) -> str:
     """Returns a hint if ``main`` may link directly to a distant table, or ""."""
-    for link, why in links.mismatched.items():
+    for link, reason in links.mismatched.items():
         if link.tables == {name, main}:
-            return f". Note that {why}"
+            return f". Note that {reason}"
     for link in links.possible:
         if (link.source[0], link.target[0]) == (main, name):
             return f". If {main} refers to it directly, add --link {shlex.quote(str(link))}"
@@ -63,10 +63,10 @@ def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -
 
     for owner, column in sorted(links.unlinked):
         if owner == name or column in table.columns or stem(column) in table_stems(name):
-            return f"--link {owner}.{column}=none leaves no link to it"
-    for link, why in links.mismatched.items():
+            return f"--link {owner}.{column}=none disconnects it"
+    for link, reason in links.mismatched.items():
         if would_connect(link):
-            return why
+            return reason
     if possible := [link for link in links.possible if would_connect(link)]:
         likely = [link for link in possible if link.is_likely] or possible[:1]
         best = {link.source: link for link in reversed(likely)}.values()
@@ -89,12 +89,12 @@ def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -
             f"alone ({name}.{time}). {LINK_BY_REGION_HINT}add --link {main}.region={name}.region"
         )
     if not has_keys:
-        return f"it has no integers or text that could be a key. Add a key of {main} to the file"
+        return f"it has no integer or string column to join on. Add a key of {main} to the file"
     return f"no link to it was found in the names or values of columns. Add one with {option}"
 
 
 def link_notes(main: str, links: Links) -> Iterator[str]:
-    """Points out further links between tables that are already connected."""
+    """Suggests additional links between tables that are already connected."""
     reached, linked = links.reachable(main), links.columns()
     for link, other_column in links.parallel.items():
         if link.tables <= reached:

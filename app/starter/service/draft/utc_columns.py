@@ -17,7 +17,7 @@ _OTHER_ZONE = re.compile(
 
 
 def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[Format, list[str]]:
-    """The format for a table with these time columns, and notes for the user."""
+    """Returns the format and notes, switching to UTC if all time columns are named as UTC."""
     in_utc = [name for name in times if _UTC.search(name) and not _OTHER_ZONE.search(name)]
     if not in_utc or format.zone in (None, "UTC"):
         return format, []
@@ -33,11 +33,11 @@ def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[
 
 
 def other_zone_notes(table: str, times: Sequence[str], format: Format) -> Iterator[str]:
-    """Warnings for names such as created_at_pst. Abbreviations are too ambiguous to apply."""
+    """Warns about zones in names like created_at_pst, which are too ambiguous to apply."""
     for name in times if format.zone else ():
         if match := _OTHER_ZONE.search(name):
             yield (
                 f"Check: {table}.{name} seems to name a time zone ({match[1]}), and is read as "
                 f"{format.zone}. If they differ, later events may count as earlier ones: name the "
-                "zone with --times, or write the times with their offset."
+                "zone with --times, or include a UTC offset in the timestamps."
             )

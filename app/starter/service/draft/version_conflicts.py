@@ -14,19 +14,19 @@ from tondo.training.package.arrays import Floats
 
 
 def expiry_note(table: str, end: str, overdue: Floats) -> str:
-    """A warning if rows get versions that have expired, ``overdue`` µs ago; otherwise ""."""
+    """Returns a warning if rows use expired versions, or "". ``overdue`` is µs since expiry."""
     is_expired = overdue >= DAY  # the last day may be included
     if not is_expired.any():
         return ""
     return (
         f"Check: {100 * is_expired.mean():.3g}% of the rows get values of {table} whose {end} has "
-        "passed, as a version holds until the next one begins. To end it, add a row with empty "
+        "passed, as a version applies until the next one starts. To end it, add a row with empty "
         f"values that begins at its {end}, and run init again."
     )
 
 
 def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) -> Iterator[str]:
-    """Warnings for versions that begin together, lie within an earlier one, or overlap it."""
+    """Warns about validity periods that share a start time, are nested or overlap."""
     codes, starts = key_codes(table, keys), numbers(table.columns[period.start])
     ends = np.nan_to_num(numbers(table.columns[period.end]), nan=np.inf)
     order = np.lexsort((starts, codes))
@@ -42,12 +42,12 @@ def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) 
     if count := int((is_pair & ~is_tied & (ends[after] < ends[before])).sum()):
         yield (
             f"Check: {count:,} of the versions in {table.name} end within an earlier one, but "
-            "features keep their values. Add a row that begins when the earlier one holds again."
+            "features keep their values. Add a row that starts when the earlier version resumes."
         )
     overlaps = (ends[before] > starts[after] + DAY) & (ends[after] >= ends[before])
     if count := int((is_pair & ~is_tied & overlaps).sum()):
         yield (
-            f"Check: {count:,} of the versions in {table.name} begin while an earlier one holds, "
+            f"Check: {count:,} of the versions in {table.name} overlap an earlier version, "
             "but the model reads only the latest. If they are separate things, such as "
             f"subscriptions, remove {period.end} from the file: they are then counted as events."
         )

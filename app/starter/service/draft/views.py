@@ -1,4 +1,4 @@
-"""The kinds of feature views that a drafted project has."""
+"""Specifications for the feature views in a generated project."""
 
 from __future__ import annotations
 
@@ -13,16 +13,18 @@ from tondo.features.durations import DAY, HOUR
 
 _WINDOWS = (90 * DAY, 30 * DAY, 7 * DAY, DAY, HOUR)
 _LONGEST_WINDOW = 50 * 365 * DAY
-"""Placeholders such as 9999-12-31 would otherwise give windows that ``apply`` refuses."""
+"""Caps the window size, which placeholders like 9999-12-31 would make invalid."""
 
 
 @dataclass(frozen=True, slots=True)
 class History:
     """A view that aggregates an entity's earlier events, grouped by ``keys``.
 
-    ``columns`` has those keys in the training table. ``windows`` are in µs: events are counted
-    in all of them, and ``numbers`` averaged in the first. Without one, all events count.
-    ``categories`` has the values of text columns that are counted separately.
+    Attributes:
+        columns: The matching key columns in the training table.
+        windows: The window sizes (µs) for event counts. If empty, all events are used.
+        numbers: The numeric columns to average over the first window.
+        categories: The values to count separately, by string column.
     """
 
     keys: tuple[str, ...]
@@ -36,11 +38,12 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """A view that looks up an entity's attributes in its only or latest row.
+    """A view that looks up an entity's latest attributes.
 
-    ``columns`` has those keys in the training table. ``categories`` are those ``features``
-    that are numbered ids, which the model reads as text. Without features, it only learns whether
-    an entity is listed.
+    Attributes:
+        columns: The matching key columns in the training table.
+        features: The columns to look up. If empty, only the entity's presence is used.
+        categories: The features that are integer ids and are treated as categorical.
     """
 
     keys: tuple[str, ...]
