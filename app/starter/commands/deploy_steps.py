@@ -44,11 +44,11 @@ class _Transcript:
 def deploy(
     installation: Store | Remote, project: Path, say: Callable[[str], None]
 ) -> DeployedProject:
-    """Applies a project, ingests its ``data`` folder, trains its models and serves them.
+    """Applies a project, ingests its ``data`` folder, then trains and serves its models.
 
-    Starts the platform if it is down on this machine. ``say`` gets the equivalent command of each
-    step, and the score of each model. Raises Unavailable if a remote platform is down, Conflict
-    if a model does not pass its gates, or if edited files contradict the rows that are loaded.
+    Starts the local platform if it is down. ``say`` is called with each step's equivalent command
+    and each model's score. Raises Unavailable if a remote platform is down. Raises Conflict if a
+    model fails its gates or if edited files conflict with previously ingested rows.
     """
     if isinstance(installation, Store):
         if all(row["running"] == "down" for row in installation.status()):
@@ -104,7 +104,7 @@ _KINDS = ("Source", "ModelFamily", "Deployment")
 def _ingest(
     installation: Store | Remote, project: Path, source: str, transcript: _Transcript
 ) -> IngestResult | None:
-    """Loads what is new in ``data/SOURCE.*`` and ``data/SOURCE/``; None without such files."""
+    """Ingests new data from ``data/SOURCE.*`` and ``data/SOURCE/``, if any files exist."""
     data, short = project / "data", short_name(source)
     files = sorted([*data.glob(f"{short}.*"), *data.glob(short)])
     if not files:
@@ -138,7 +138,7 @@ def _ensure_champion(
         transcript.say(f"# {name}: {metric} {score_text(value)} on the test rows")
     if changed := [table for table in champion.get("changedTables", ()) if table in tables]:
         remark = (
-            f"{name} was trained before the latest load into {', '.join(changed)}. To learn from "
+            f"{name} was trained before the latest load into {', '.join(changed)}. To retrain "
             f"it: tondo train {family} --promote"
         )
         transcript.read({}, [remark])
@@ -150,10 +150,10 @@ def _train(
 ) -> None:
     transcript.say(f"tondo train {family} --promote")
     result = installation.train(family, project=project.resolve(), promote=True)
-    unread = (
+    unused_column_remarks = (
         [f"the model does not read {', '.join(result['leftOut'])}"] if result["leftOut"] else []
     )
-    transcript.read(result, unread)
+    transcript.read(result, unused_column_remarks)
     if not result["promoted"]:
         raise Conflict(
             f"{family}:{result['version']} was not promoted: {result['why']}",

@@ -46,20 +46,20 @@ def init(
     link: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="COLUMN=COLUMN", help="Columns with the same keys: orders.buyer=people.id."
+            metavar="COLUMN=COLUMN", help="Columns to join on, like orders.buyer=people.id."
         ),
     ] = None,
     keep: Annotated[
         list[str] | None,
-        typer.Option(metavar="COLUMNS", help="Suspected leaks that are known in advance."),
+        typer.Option(metavar="COLUMNS", help="Columns to use even if they look like leaks."),
     ] = None,
     within: Annotated[
         list[str] | None,
-        typer.Option(metavar="ID=SCOPE", help="Where an id is unique: a column, file, or none."),
+        typer.Option(metavar="ID=SCOPE", help="The scope of an id: a column, file, or none."),
     ] = None,
     ids: Annotated[
         list[str] | None,
-        typer.Option("--id", metavar="COLUMNS", help="Numbers that are codes, not quantities."),
+        typer.Option("--id", metavar="COLUMNS", help="Numeric columns to treat as ids."),
     ] = None,
     duplicates: Annotated[
         list[str] | None,
@@ -70,7 +70,7 @@ def init(
         str, typer.Option(metavar="KIND", help="How to treat an integer label: classes or value.")
     ] = "",
     blank_is_no: Annotated[
-        bool, typer.Option("--blank-is-no", help="The label is a mark such as x, or blank for no.")
+        bool, typer.Option("--blank-is-no", help="Treat blank labels as the negative class.")
     ] = False,
 ) -> None:
     """Create a small project, for your own data or with sample data.

@@ -64,13 +64,13 @@ def label_assumption(
     """
     if is_feature:
         return (
-            f"The value of {label} is known at its {time}, as later rows read it. If not, add the "
-            "delay to --ahead."
+            f"The value of {label} is known at its {time}, since later rows use it as a feature. "
+            "If not, add the delay to --ahead."
         )
     if gap:
         return (
             f"The value of {label} is known within {duration_text(gap)} of its {time}. If not, "
-            "raise GAP in model.py."
+            "increase GAP in model.py."
         )
     same = f", in which the same {' and '.join(subjects[0])} recurs" if subjects else ""
     return (
@@ -93,7 +93,7 @@ def _strongest_columns(
 
 
 def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> Iterator[str]:
-    """Yields the tables whose rows are read regardless of when they were written."""
+    """Yields the names of tables that are joined without a point-in-time filter."""
     for view in views:
         names = view.features if isinstance(view, Facts) else [*view.numbers, *view.categories]
         source = screening.origin(view.table.name, view.keys[0])[0]
@@ -108,7 +108,7 @@ def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> I
 
 
 def _strongest_clause(names: Sequence[str]) -> str:
-    return f"; the score rests most on {_join_names(names)}" if names else ""
+    return f"; the score depends most on {_join_names(names)}" if names else ""
 
 
 def _join_names(names: Sequence[str]) -> str:

@@ -16,7 +16,7 @@ from tondo.features.durations import DAY, HOUR
 
 
 def calendar_features(table: Table, time: str) -> dict[str, str]:
-    """Returns expressions, by name, for the calendar parts that recur in the data."""
+    """Returns the applicable weekday, hour and month expressions, keyed by name."""
     zone = table.local_zone or table.format.zone or "UTC"
     instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
@@ -27,8 +27,8 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
         parts.append("hour")
     if local.max() - local.min() > 365 * DAY and period != "year":
         parts.append("month")
-    moment = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
-    return {part: f"{moment}.{part}()" for part in parts}
+    time_expression = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
+    return {part: f"{time_expression}.{part}()" for part in parts}
 
 
 def repeats_part(table: Table, time: str, part: str) -> bool:
@@ -48,7 +48,7 @@ def calendar_notes(table: Table, time: str) -> Iterator[str]:
     if time and has_some_dates(table.columns[time], table.format.zone or "UTC"):
         yield (
             f"Check: many values of {time} are exactly midnight. If their time of day was lost, "
-            "their hour is wrong, and they count before the other rows of their day."
+            "their hour feature is wrong and they sort before other rows from the same day."
         )
     if time and table.local_zone and table.local_zone != table.format.zone:
         yield f"Calendar features use the time in {table.local_zone}."

@@ -1,7 +1,7 @@
-"""Fits lags and windows to series of months, quarters or years, whose steps differ in length.
+"""Aligns lags and windows for monthly, quarterly and yearly series.
 
-An edge 30 days back is before the previous row in some months, and after it in others. An edge in
-the middle of a step always has the same rows on each side.
+Months vary in length, so a 30-day window includes the previous row in some months but not in
+others. Placing the boundary halfway between two rows keeps the row count constant.
 """
 
 from __future__ import annotations

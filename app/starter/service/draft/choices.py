@@ -81,14 +81,17 @@ _MIN_EVENTS = 2
 class Choices:
     """The label, features and split chosen for a drafted project.
 
-    ``inputs`` are columns of the same row that requests must supply; the model reads those in
-    ``categories`` as text, because they are numbered ids. ``time`` is when a row's event happens;
-    "" if the table has none. Rows are split at random ``by`` some columns, or by time if there are
-    none. ``ahead`` is how long before a row's time the features must be known (µs).
-
-    ``left_out`` and ``unused`` say which columns and tables the model does not read, and why.
-    ``prepared`` says how tables differ from the user's files. ``gap`` separates the periods of a
-    split by time (µs). ``assumptions`` are what the score depends on, but the data cannot prove.
+    Attributes:
+        time: The event time column, or "" if the table has none.
+        inputs: The columns that prediction requests must supply.
+        by: The columns that group rows in a random split. Empty for a time-based split.
+        ahead: The forecast horizon (µs).
+        left_out: The reason for each excluded column.
+        categories: The inputs that are integer ids, which the model treats as strings.
+        unused: The reason for each excluded table.
+        prepared: The preprocessing applied to each table.
+        gap: The gap between the periods of a time-based split (µs).
+        assumptions: Assumptions behind the score that the data cannot verify.
     """
 
     main: Table
@@ -210,7 +213,7 @@ def choose(
     time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
     time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
-    # The past of the outcome itself, unless that looks further ahead than the forecast.
+    # Use lagged labels, unless the label's horizon exceeds the forecast horizon.
     reads_label = bool(ahead) and named_horizon(main, time, label) <= ahead
     classes = {}
     if reads_label and outcome.column.dtype == "str":
@@ -218,11 +221,11 @@ def choose(
     elif reads_label:
         quantities.insert(0, label)
     elif ahead:
-        screening.note(f"Earlier values of {label} are not read, as it looks beyond --ahead.")
+        screening.note(f"Earlier values of {label} are not read: its horizon exceeds --ahead.")
     elif entity_keys:
         screening.note(
             f"Earlier values of {label} are not read, as the data does not say when they became "
-            "known. To use them, add a table that has them with that time."
+            "known. To use them, add a table with each label and its arrival time."
         )
     facts = [_without_suspects(each, screening) for each in facts]
     histories = [
@@ -246,7 +249,7 @@ def choose(
     # Facts stand in for an id with many values, but may say little about a channel or a country.
     lookup_only = {n for view in facts for n in view.columns if main.columns[n].distinct > _FEW_IDS}
     lookup_only |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
-    if ahead:  # of the row itself, only what the user says is planned that early
+    if ahead:  # only columns passed to --keep are known at forecast time
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
         _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
         for note in lagged_table_notes(main, views, screening, guidance):
@@ -286,7 +289,7 @@ def choose(
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
             screening.note(
                 f"The model is tested on {column} values that it has seen in training. "
-                f"To test it on new ones, add --key {column}."
+                f"To test it on unseen values, add --key {column}."
             )
     for column in keys:
         screening.left_out.pop(column, None)
@@ -338,13 +341,13 @@ def choose(
 def _without_suspects(view: _View, screening: Screening) -> _View:
     """Removes suspected leaks from a view, even those detected through another link."""
 
-    def safe(names: Iterable[str]) -> list[str]:
+    def drop_suspects(names: Iterable[str]) -> list[str]:
         return [n for n in names if screening.label(view.table.name, n) not in screening.suspects]
 
     if isinstance(view, Facts):
-        return replace(view, features=safe(view.features))
-    categories = {name: view.categories[name] for name in safe(view.categories)}
-    return replace(view, numbers=safe(view.numbers), categories=categories)
+        return replace(view, features=drop_suspects(view.features))
+    categories = {name: view.categories[name] for name in drop_suspects(view.categories)}
+    return replace(view, numbers=drop_suspects(view.numbers), categories=categories)
 
 
 def _with_possible_ids(
@@ -383,21 +386,21 @@ def _note_unplanned(
     histories: Sequence[History],
     screening: Screening,
 ) -> None:
-    """Records why a forecast omits these columns of the predicted row."""
+    """Records why each column's current value is excluded from a forecast."""
     past = {name for each in histories if each.table.name == main.name for name in each.numbers}
     for name in names:
-        why = "it may not be known that far ahead"
+        reason = "it may not be known that far ahead"
         if is_calendar_part(name):
-            why = "it seems to be part of the row's time"
+            reason = "it seems to be part of the row's time"
         elif name in past:
-            why += ", so only its past is used"
+            reason += ", so only its past is used"
         elif len(past) >= _MAX_NUMERIC_COLUMNS and is_number(main.columns[name]):
-            why += (
+            reason += (
                 f", and init reads the past of only {_MAX_NUMERIC_COLUMNS} columns; add more in "
                 "definitions.py"
             )
         hint = f". If it is known in advance, add --keep {name}"
-        screening.leave_out(main.name, name, "it is an id" if name in ids else why + hint)
+        screening.leave_out(main.name, name, "it is an id" if name in ids else reason + hint)
 
 
 def _with_tenants(key: Sequence[str], whole_keys: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
@@ -432,8 +435,10 @@ def _split(
     if subject is None or (time and (not subject.has_one_outcome or is_unique(main, subject.key))):
         by = [] if time else row_identity(main, outcome.column)
         return by, [random_split_note(main, by)] if by else []
-    why = f", as they tend to share their {outcome.column.name}" if subject.has_one_outcome else ""
-    notes = [*group_split_notes(main, subject.key, why)]
+    reason = (
+        f", as they tend to share their {outcome.column.name}" if subject.has_one_outcome else ""
+    )
+    notes = [*group_split_notes(main, subject.key, reason)]
     if not time:
         notes.append(
             f"No column of {main.name} is used as its time, so the score says nothing about later "
@@ -494,7 +499,7 @@ def _missing_time_error(main: Table) -> BadInput:
             return BadInput(
                 f"{column.name} is empty in {main.rows - column.known:,} of {main.rows:,} rows, "
                 "so forecasting is not possible",
-                "Fill in the time in every row, without merged cells, or remove --ahead.",
+                "Add a timestamp to every row (unmerge any merged cells), or remove --ahead.",
             )
     message = f"{main.name} has no time, so forecasting is not possible"
     return BadInput(message, "Remove --ahead.")
@@ -504,7 +509,7 @@ def _no_features_error(
     main: Table, time: str, outcome: Outcome, screening: Screening, unused: Mapping[str, str]
 ) -> BadInput:
     reasons = [f"{n} is left out, because {screening.left_out[n]}." for n in screening.suspects]
-    reasons += [f"{name} is not used, because {why}." for name, why in unused.items()]
+    reasons += [f"{name} is not used, because {reason}." for name, reason in unused.items()]
     reasons = reasons or ["Add tables with --data, or predict another column."]
     if time:
         reasons.append("To forecast it from its earlier values, add a horizon such as --ahead 7d.")
@@ -515,7 +520,7 @@ def _no_features_error(
 
 
 def _with_prepared(choices: Choices, changes: Mapping[str, Sequence[str]]) -> Choices:
-    """Records which of the project's tables differ from their files."""
+    """Returns the choices with each table's preprocessing steps filled in."""
     sources = choices.sources()
     prepared = {name: [*dict.fromkeys(changes[name])] for name in sources if name in changes}
     for name in prepared:

@@ -1,4 +1,4 @@
-"""Recognizes daily local times, which are 23 or 25 hours apart when the clocks change."""
+"""Detects daily timestamps that shift by an hour with daylight saving time."""
 
 from __future__ import annotations
 

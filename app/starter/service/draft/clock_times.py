@@ -1,4 +1,4 @@
-"""Combines a column of dates with a column of times of day."""
+"""Combines a date column and a time-of-day column into timestamps."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
         raise BadInput(
             f"{clock} is {'empty' if example is None else repr(example)} in a row of {table.name}, "
             f"and has a time of day in only {times.known:,} of its {table.rows:,} rows",
-            f"Write times of day like 14:30, 14:30:05 or 2:30 PM, or remove {clock} from --time.",
+            f"Format times as 14:30, 14:30:05 or 2:30 PM, or remove {clock} from --time.",
         )
     return _with_times(table, times, clock)
 
@@ -70,7 +70,7 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
 
 
 def _is_clock_without_colons(column: Column) -> bool:
-    """Whether a column has times of day written as 1430 or 143005."""
+    """Checks whether a column contains times in HHMM or HHMMSS format."""
     if not (column.is_key and _CLOCK_WORDS.search(column.name)) or column.distinct <= 60:
         return False
     texts = column.values.drop_null().unique().cast(pa.string())
@@ -100,7 +100,7 @@ def _with_times(table: Table, times: Column, clock: str, *notes: str) -> Table:
     if _may_lack_am_and_pm(table.columns[clock]):
         notes += (
             f"Check: {clock} has only the hours 1 to 12, but is read on a 24-hour clock. If some "
-            "rows are from the afternoon, write their times like 2:30 PM.",
+            "rows are from the afternoon, format their times as 2:30 PM.",
         )
     columns = {name: column for name, column in table.columns.items() if name != clock}
     return replace(

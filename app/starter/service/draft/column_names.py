@@ -1,4 +1,4 @@
-"""Finds the table or column that an option names, however the user spells it."""
+"""Resolves table and column names in command-line options, allowing spelling variations."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
         hint = did_you_mean(normalize_name(spelling.rpartition(".")[2]), column_names, "columns")
         raise BadInput(f"column {spelling!r} not found", hint)
     if len(matches) > 1:
-        is_spread = len({table.name for table, _ in matches}) > 1
-        names = [f"{table.name}.{name}" if is_spread else name for table, name in matches]
-        problem = "is in several tables" if is_spread else "matches several columns"
+        spans_tables = len({table.name for table, _ in matches}) > 1
+        names = [f"{table.name}.{name}" if spans_tables else name for table, name in matches]
+        problem = "is in several tables" if spans_tables else "matches several columns"
         choices = " or ".join(map(shlex.quote, names))
         advice = _header_mismatch_hint(tables, matches[0][0]) or _same_headers_hint(
             [t for t, _ in matches]
         )
-        raise BadInput(f"{spelling!r} {problem}", f"{advice}Write {option} {choices}.")
+        raise BadInput(f"{spelling!r} {problem}", f"{advice}Pass {option} {choices}.")
     table, name = matches[0]
     if name not in table.columns:
         raise BadInput(
@@ -62,18 +62,19 @@ def _header_mismatch_hint(tables: Sequence[Table], table: Table) -> str:
     """Returns a hint about a numbered file whose header differs from the rest, or ""."""
     series = [t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)]
     shapes = [set(each.headers) for each in series]
-    usual = max(shapes, key=shapes.count)
-    odd = max(series, key=lambda each: len(usual ^ set(each.headers)))
-    if set(odd.headers) == usual:
+    common_headers = max(shapes, key=shapes.count)
+    outlier = max(series, key=lambda each: len(common_headers ^ set(each.headers)))
+    if set(outlier.headers) == common_headers:
         return ""
     return (
-        f"{odd.path.name} has different columns from {series[shapes.index(usual)].path.name}, so "
+        f"{outlier.path.name} has different columns from "
+        f"{series[shapes.index(common_headers)].path.name}, so "
         "each file is a separate table until their headers match. "
     )
 
 
 def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
-    """Returns the columns that best match a spelling, including omitted columns."""
+    """Returns the columns that best match a name, including excluded columns."""
     matches = [
         (distance, table, name)
         for table in tables
@@ -103,13 +104,13 @@ def find_table(tables: Sequence[Table], spelling: str) -> Table:
 
 
 def may_name(spelling: str, table: str, path: Path, name: str, header: str) -> bool:
-    """Whether a spelling matches a column of a table that is still being read."""
+    """Checks whether a user-supplied name matches a column, before its table is loaded."""
     texts = _without_table(table, path, spelling) if spelling else ()
     return any(_distance(text, name, header) is not None for text in texts)
 
 
 def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
-    """Yields a spelling with and without its table prefix. Both parts may contain dots."""
+    """Yields a column name with and without its table prefix. Both may contain dots."""
     yield spelling
     for dot in re.finditer(r"\.", spelling):
         if _is_named(table, path, spelling[: dot.start()]):
@@ -126,7 +127,7 @@ _UNIT = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
 
 
 def _distance(spelling: str, name: str, header: str) -> int | None:
-    """Returns how loosely a spelling matches a column, or None for no match."""
+    """Ranks how closely a name matches a column: 0 is exact, and None is no match."""
     if spelling.strip() in (name, header):
         return _EXACT
     if not _normalize_name(spelling):

@@ -40,14 +40,14 @@ from tondo.features.reading.natural import TypeInference, natural_type
 _MIN_EPOCH_SECONDS = 3_000
 """Numbers below this are years, months or days, and not seconds since 1970."""
 IsNamed = Callable[[RawColumn], bool]
-"""Whether an option names a column."""
+"""A predicate that checks whether a command-line option refers to a column."""
 
 
 @dataclass(frozen=True, slots=True)
 class TableTypes:
     """A table's inferred column types, required format options and notes for the user.
 
-    ``unread_times`` are the columns that may be times, but are not read as such.
+    ``unread_times`` lists the columns that look like timestamps but were not parsed.
     """
 
     findings: dict[str, Finding]
@@ -156,7 +156,7 @@ def _infer_type(
 
 
 def _infer_from_typed(raw: RawColumn, values: pa.Array) -> Finding:
-    dtype, why = natural_type(values.type)
+    dtype, reason = natural_type(values.type)
     if dtype and dtype.startswith("map"):
         return Finding(None, "init does not support maps. Give each key its own column.")
     if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
@@ -169,7 +169,7 @@ def _infer_from_typed(raw: RawColumn, values: pa.Array) -> Finding:
         # pandas stores whole numbers as floats as soon as one is missing.
         has_gaps = values.null_count or values.is_nan().true_count
         dtype = "int" if has_gaps or is_named_like_an_id(raw.name) else dtype
-    return Finding(dtype, "" if dtype else why)
+    return Finding(dtype, "" if dtype else reason)
 
 
 def _infer_from_text(
@@ -225,7 +225,7 @@ def _as_times(
     if times is None:
         times = _times_with_gaps(raw, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
-        hint = "If they count from 1970, specify their unit with --times s, ms, us or ns."
+        hint = "If they are Unix timestamps, specify the unit with --times s, ms, us or ns."
         if pc.max(numbers).as_py() < _MIN_EPOCH_SECONDS:
             hint = (
                 "Pass a date column, or a four-digit year and its other parts, as in "
@@ -242,24 +242,24 @@ def _as_times(
 def _times_with_gaps(
     raw: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
 ) -> Finding | None:
-    """Recognizes times among placeholders such as 0, and a few mistakes."""
+    """Parses numbers as timestamps, tolerating placeholders and a few invalid values."""
     is_placeholder = are_placeholders(numbers)
     if not len(real := numbers.filter(pc.invert(is_placeholder)).drop_null()):
         return None
-    is_mistake = pc.is_in(numbers, invalid_time_numbers(real))
-    is_odd = pc.or_(is_placeholder, is_mistake)
-    if not is_odd.true_count or is_mistake.true_count > RARE * len(numbers):
+    is_invalid = pc.is_in(numbers, invalid_time_numbers(real))
+    is_unusable = pc.or_(is_placeholder, is_invalid)
+    if not is_unusable.true_count or is_invalid.true_count > RARE * len(numbers):
         return None
-    others = numbers.filter(pc.invert(is_odd))
-    times = numbers_as_times(raw.name, column, others, is_required=is_required)
+    valid = numbers.filter(pc.invert(is_unusable))
+    times = numbers_as_times(raw.name, column, valid, is_required=is_required)
     if times is None or times.dtype is None:
         # Amounts are often 0, so a mere resemblance to times only counts if gaps are rare.
-        return times if is_odd.true_count <= RARE * len(numbers) else None
+        return times if is_unusable.true_count <= RARE * len(numbers) else None
     if raw.typed:  # a source's read_as= only applies to text
         raise BadInput(
-            f"{raw.files[0].name}: {raw.name} has times such as {others.drop_null()[0]}, but also "
-            f"{numbers.filter(is_odd)[0]}",
-            "Store an unknown time as null.",
+            f"{raw.files[0].name}: {raw.name} has times such as {valid.drop_null()[0]}, but also "
+            f"{numbers.filter(is_unusable)[0]}",
+            "Use null for missing timestamps.",
         )
-    times.read_as_empty(raw, raw.texts().filter(is_odd).unique().to_pylist(), "not a time")
+    times.read_as_empty(raw, raw.texts().filter(is_unusable).unique().to_pylist(), "not a time")
     return times

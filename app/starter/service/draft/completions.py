@@ -35,13 +35,14 @@ def completion_times(table: Table, time: str) -> list[str]:
 class OpenRows:
     """The linked rows that had started but not ended at each prediction time.
 
-    ``keys`` and ``moments`` (µs) describe the predictions. ``period`` names the start and the end.
+    ``keys`` and ``query_times`` (µs) identify the predictions. ``period`` contains the names of the
+    start and end columns.
     """
 
     def __init__(
         self,
         keys: Sequence[Column],
-        moments: Floats,
+        query_times: Floats,
         table: Table,
         event_keys: Sequence[Column],
         period: tuple[str, str],
@@ -50,8 +51,8 @@ class OpenRows:
         # A row without an end has not been written again, so it never counts as open.
         is_later = pc.greater(end.values, start.values).fill_null(False)
         ends = replace(end, values=pc.if_else(is_later, end.values, start.values))
-        self._begun = Past(keys, moments + 1, event_keys, start)
-        self._ended = Past(keys, moments + 1, event_keys, ends)
+        self._begun = Past(keys, query_times + 1, event_keys, start)
+        self._ended = Past(keys, query_times + 1, event_keys, ends)
         self._counts = self._begun.count() - self._ended.count()
         self._end, self._companions = end.name, companions(table, end)
 
@@ -62,11 +63,11 @@ class OpenRows:
             return ""
         if column.name in self._companions:
             return f"it tells whether there is a {self._end}, which can come after the prediction"
-        chance = _STANDARD_ERRORS / np.sqrt(is_open.sum())
+        noise_threshold = _STANDARD_ERRORS / np.sqrt(is_open.sum())
         for values in _signals(column):
             sums = _sums(self._begun, values) - _sums(self._ended, values)
             means = (sums[is_open] / self._counts[is_open]).round(6)
-            if any(abs(correlation(means, each)) > chance for each in outcomes[is_open].T):
+            if any(abs(correlation(means, each)) > noise_threshold for each in outcomes[is_open].T):
                 return (
                     f"it may be written at {self._end}, and it predicts the outcome in rows whose "
                     f"{self._end} was still to come"

@@ -62,12 +62,12 @@ def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tu
         example = ", ".join(f"{n} is {table.columns[n].values[row].as_py()!r}" for n in names)
         raise BadInput(
             f"many rows of {table.name} have no valid time in {parts}, such as where {example}",
-            "Write years with four digits and months as 1 to 12 or by name, or use other columns.",
+            "Use four-digit years and month names or numbers (1-12), or choose other columns.",
         )
     if is_main and parts.values.distinct < _MIN_TIMES:
         raise BadInput(
             f"{table.name} has fewer than {_MIN_TIMES} different times in {parts}",
-            "Training, validation and test each need their own. Add rows, or use --time none.",
+            "Each split needs at least one distinct timestamp. Add rows, or use --time none.",
         )
     return _add_event_time(table, parts)
 
@@ -77,8 +77,8 @@ def with_main_time(
 ) -> tuple[Table, str]:
     """Returns the main table and its event time column, which is ``time`` if set.
 
-    If it is unclear whether some parts are the time, the user is asked, or else gets a note. For a
-    forecast, which needs a time, that raises BadInput.
+    Prompts the user if it is unclear whether date parts such as year and month form the event time.
+    Without confirmation, adds a note, or raises BadInput for a forecast.
     """
     candidates = _candidates(table, label)
     if time:
@@ -90,16 +90,17 @@ def with_main_time(
         return table, time
     for parts in candidates:
         if _is_certain(table, parts):
-            return _add_event_time(
-                table, parts, "If that is not when a row happened, add --time none."
-            )
+            return _add_event_time(table, parts, "If that is not the event time, add --time none.")
     if not candidates:
         return table, ""
     parts = candidates[0]
     doubt = f"{table.name} may have the time of its rows in {parts}"
     if parts.values.distinct < _MIN_TIMES:
-        note = f"Check: {doubt}, but too few times to test on the newest. The score is for these."
-    elif guidance.confirms(f"{doubt}. Is that when a row happened?"):
+        note = (
+            f"Check: {doubt}, but too few times for a time-based split. "
+            "The score may not apply to later periods."
+        )
+    elif guidance.confirms(f"{doubt}. Is that the event time?"):
         return _add_event_time(table, parts)
     elif is_forecast:
         raise BadInput(f"{doubt}, and --ahead needs a time", f"If so, add {parts.option()}.")
@@ -116,11 +117,11 @@ def with_linked_time(table: Table) -> Table:
     candidates = [] if time_of_events(table) else _candidates(table, "")
     for parts in candidates:
         if _is_certain(table, parts):
-            hint = f"If that is not when a row happened, add --time {table.name}=none."
+            hint = f"If that is not the event time, add --time {table.name}=none."
             return _add_event_time(table, parts, hint)[0]
     notes = [
         f"Check: if {table.name} has the time of its rows in {parts}, add "
-        f"{parts.option(table.name)}, so that later rows do not count."
+        f"{parts.option(table.name)}, so that future rows are excluded."
         for parts in candidates[:1]
     ]
     return replace(table, notes=[*table.notes, *notes])

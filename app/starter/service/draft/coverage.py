@@ -45,7 +45,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
             if period := _longest_run(numbers(main.columns[time]), rows < 0):
                 yield (
                     f"Check: {table.name} has no match for the rows of {main.name} {period}. If "
-                    "its export is incomplete, their features are wrongly empty."
+                    "its export is incomplete, those rows will be missing features."
                 )
         else:
             yield from _gap_notes(table, view.time, predictions)
@@ -103,7 +103,7 @@ def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> 
 
 
 def _largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
-    """Describes the most abrupt change in values that are sorted by time; "" if there is none."""
+    """Describes the most abrupt change in time-sorted values, or returns ""."""
     cuts = np.unique(np.searchsorted(times, times[:: max(1, len(times) // _CUTS)]))
     width, changes = len(times) // 5, []
     for cut in cuts:
@@ -134,7 +134,7 @@ def _longest_run(times: Floats, is_missing: Mask) -> str:
 
 
 def _scale_change(times: Floats, values: Floats) -> str:
-    """Describes a lasting jump in the size of the values; "" if there is none."""
+    """Describes a sustained change in the values' magnitude, or returns ""."""
     rows = np.flatnonzero(is_plausible(times) & (np.abs(values) > 0))
     count = min(_SLICES, len(rows) // _SLICE_ROWS)
     if count < 3:

@@ -1,4 +1,4 @@
-"""Writes the definitions.py of a drafted project."""
+"""Generates a drafted project's definitions.py."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class DefinitionsFile:
         return f"{self._sources[table.name]} = f.Source(\n{body}    schema={{\n{columns}    }},\n)"
 
     def _view(self, view: History | Facts) -> str:
-        """Defines a view, unless another link to the same table has already; returns its name."""
+        """Defines a feature view, or reuses an identical view, and returns its name."""
         has_daily_windows = (
             self._needs_margin
             and isinstance(view, History)
@@ -117,10 +117,10 @@ class DefinitionsFile:
         if isinstance(view, Facts):
             features = _facts(view)
         elif view.table.name == self._choices.main.name:
-            features = _own_history(view, margin, is_ahead=bool(self._choices.ahead))
+            features = _own_history(view, margin, is_forecast=bool(self._choices.ahead))
         else:
             features = _linked_history(
-                view, margin, is_own=is_unique(self._choices.main, view.columns)
+                view, margin, is_predicted_once=is_unique(self._choices.main, view.columns)
             )
         head = f"    entity={self._entity(view)},\n    source={self._sources[view.table.name]},\n"
         if has_daily_windows and isinstance(view, History):
@@ -152,7 +152,7 @@ class DefinitionsFile:
 
 
 def _entity_name(keys: Sequence[str], table: Table) -> str:
-    """The entity name for these keys: ``customer`` for ``customer_id`` or ``customers.id``."""
+    """Derives an entity name from its keys, such as ``customer`` from ``customer_id``."""
     return "_".join(word(subject(key) or row_name(table.name)) for key in keys)
 
 
@@ -170,12 +170,12 @@ def _window_parts(window: int, margin: str) -> tuple[str, str]:
     return f"_{duration(window).replace(' ', '')}", f".over({_span(window)}{margin})"
 
 
-def _own_history(history: History, margin: str, *, is_ahead: bool) -> Iterator[Feature]:
+def _own_history(history: History, margin: str, *, is_forecast: bool) -> Iterator[Feature]:
     length, over = _period(history, margin)
     yield count_name(history), f"f.count(){over}"
     for name in history.numbers:
         yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
-        if is_ahead:
+        if is_forecast:
             yield f"{name}_last", f"f.last({_column(name)})"
     for name, values in history.categories.items():
         for value in values:
@@ -184,15 +184,15 @@ def _own_history(history: History, margin: str, *, is_ahead: bool) -> Iterator[F
         yield f"{name}_last", f"f.last({_column(name)})"
 
 
-def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[Feature]:
+def _linked_history(history: History, margin: str, *, is_predicted_once: bool) -> Iterator[Feature]:
     """Yields the features that aggregate a linked table's events.
 
-    ``is_own`` means that each entity is predicted once. Otherwise, an all-time count would mostly
-    reflect how late a row occurs in the data.
+    A windowed history includes an all-time count only if each entity is predicted once. Otherwise,
+    the count would mostly reflect how late a row occurs in the data.
     """
     for length, over in (_window_parts(window, margin) for window in history.windows):
         yield f"count{length}", f"f.count(){over}"
-    if is_own or not history.windows:
+    if is_predicted_once or not history.windows:
         yield "count", "f.count()"
     length, over = _period(history, margin)
     if over:
@@ -250,7 +250,7 @@ def _age(name: str) -> Feature:
 
 
 def _request(choices: Choices, name: str) -> str:
-    """Returns the source of the request view, with input and calendar features."""
+    """Generates the code for the request view, with input and calendar features."""
     features = [*request_features(choices)]
     if choices.time:
         input_names = {feature for feature, _ in features}

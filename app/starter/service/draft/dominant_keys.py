@@ -29,7 +29,7 @@ def dominant_key_notes(choices: Choices) -> Iterator[str]:
             yield (
                 f"Check: {name} of {table} is {' or '.join(map(repr, counts))} in "
                 f"{sum(counts.values()):,} of {len(column.values):,} rows, and is used like any "
-                f"other {name}. If that is a placeholder, it ties unrelated rows together: clear "
+                f"other {name}. If that is a placeholder, unrelated rows are grouped. Clear "
                 "those cells and run init again."
             )
 

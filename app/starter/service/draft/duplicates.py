@@ -30,15 +30,16 @@ _MIN_ROWS = 20
 
 
 def without_duplicates(table: Table, guidance: Guidance) -> Table:
-    """Drops duplicate rows if an id, a time or the user confirms they are copies.
+    """Drops duplicate rows if an id, a timestamp or the user confirms they are copies.
 
-    Otherwise all rows stay, with a note, or a warning if more are equal than chance explains.
+    Otherwise keeps all rows and adds a note. The note is a warning if there are more duplicates
+    than expected by chance.
     """
-    drops = guidance.drops_duplicates.get(table.name)
+    should_drop = guidance.drops_duplicates.get(table.name)
     # An export may number its rows after they were duplicated.
     names = [name for name, column in table.columns.items() if not _is_counter(column, table)]
     scalars = [table.columns[name] for name in names if "<" not in table.columns[name].dtype]
-    if drops is False or not names or any(column.is_unique for column in scalars):
+    if should_drop is False or not names or any(column.is_unique for column in scalars):
         return table
     rows = FileRows(table)
     codes = rows.codes(names)
@@ -47,45 +48,53 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     unique_rows = np.sort(np.unique(codes, return_index=True)[1])
     count = table.rows - len(unique_rows)
     summary = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
-    proof = next((c.name for c in scalars if _identifies(as_key(take(c, unique_rows)), table)), "")
+    id_column = next(
+        (c.name for c in scalars if _identifies(as_key(take(c, unique_rows)), table)), ""
+    )
     unread = [
         n
         for n, why in table.left_out.items()
         if why != NO_VALUES and (is_named_like_an_id(n) or "binary" in why)
     ]
-    if unread and not (proof and is_own_key(proof, table.name)):
+    if unread and not (id_column and is_own_key(id_column, table.name)):
         # An id that was not read may tell the rows apart.
-        proof, summary = "", f"{summary} apart from {' and '.join(unread)}, which init cannot read"
-    if drops is None and not proof:
+        id_column, summary = (
+            "",
+            f"{summary} apart from {' and '.join(unread)}, which init cannot read",
+        )
+    if should_drop is None and not id_column:
         if unread and _are_coincidences(rows, names):
-            return table.with_note(f"{summary}. All of them count.")
+            return table.with_note(f"{summary}. All rows are retained.")
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
             return table.with_note(_equal_rows_note(table, names, count))
         if table.is_complete:
-            drops = guidance.ask_yes_no(f"{summary}. Should each count only once?")
-    if drops is False:
+            should_drop = guidance.ask_yes_no(f"{summary}. Drop the duplicates?")
+    if should_drop is False:
         return table
     option = f"--duplicates {table.name}"
-    if not (table.is_complete and (drops or proof)):
+    if not (table.is_complete and (should_drop or id_column)):
         fix = f"add {option}=drop" if table.is_complete else "remove them from the files"
         return table.with_note(
             f"Check: {summary}, and all of them count. If they are copies, counts, sums and the "
             f"score are wrong: {fix}."
         )
     note = (
-        f"{summary}, even with the same {proof}. Each counts once; to count all, add {option}=keep."
+        f"{summary}, even with the same {id_column}. Duplicates are dropped. "
+        f"To retain them, add {option}=keep."
     )
     return _drop_duplicates(rows, unique_rows, names).with_note(
-        f"{summary}. Each counts once." if drops else note
+        f"{summary}. Duplicates are dropped." if should_drop else note
     )
 
 
 def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
     counters = " and ".join(name for name in table.columns if name not in compared)
     rows = "1 row that equals" if count == 1 else f"{count:,} rows that equal"
-    why = f" apart from {counters}" if counters else ", possibly by chance"
+    qualifier = f" apart from {counters}" if counters else ", possibly by chance"
     fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove them"
-    return f"{table.name} has {rows} an earlier one{why}. All count; if they are copies, {fix}."
+    return (
+        f"{table.name} has {rows} an earlier one{qualifier}. All count; if they are copies, {fix}."
+    )
 
 
 def _is_counter(column: Column, table: Table) -> bool:

@@ -14,7 +14,7 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 
 _PERIODS = {"minute": MINUTE, "hour": HOUR, "day": DAY, "week": 7 * DAY}
 _MIN_EXPLAINED, _CHANCE = 0.02, 30
-"""The explained variance must exceed the first value plus the second divided by the rows."""
+"""The explained variance must exceed a fixed minimum plus a noise term divided by row count."""
 
 
 def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence: Evidence) -> str:
@@ -34,18 +34,18 @@ def recent_row_note(table: str, columns: Sequence[Column], past: Past, evidence:
                 f"Check: the rows of {table} from the last {period} explain {recent:.0%} of the "
                 f"outcome, and those from the {period} before {max(earlier, 0):.0%}. If their "
                 "times are rounded down, backdated or in another zone, the score is too high: "
-                "store when each row became known."
+                "use each row's arrival time instead."
             )
     return ""
 
 
 def mixed_zone_notes(timed: Sequence[Table]) -> Iterator[str]:
     """Warns if UTC was assumed for some tables while others have explicit time zones."""
-    assumed = [table.name for table in timed if table.zone]
-    stated = [table.name for table in timed if not table.zone and table.format.zone is None]
-    if assumed and stated:
+    naive_tables = [table.name for table in timed if table.zone]
+    aware_tables = [table.name for table in timed if not table.zone and table.format.zone is None]
+    if naive_tables and aware_tables:
         yield (
-            f"Check: the times of {', '.join(assumed)} have no zone, unlike those of "
-            f"{', '.join(stated)}, and are taken as UTC. If they are local, later rows may count "
-            "as earlier ones: specify their zone, as in --times America/Los_Angeles."
+            f"Check: the times of {', '.join(naive_tables)} have no zone, unlike those of "
+            f"{', '.join(aware_tables)}, and are taken as UTC. If they are local, events may be "
+            "out of order. Specify the time zone, as in --times America/Los_Angeles."
         )

@@ -13,7 +13,7 @@ from tondo.app.starter.service.draft.views import Facts, History
 
 
 def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str]) -> None:
-    """Raises BadInput unless each named link leads to a table that the model reads from."""
+    """Raises BadInput unless every ``--link`` joins a table that the model uses."""
     useful = set(routes.previous) - set(unused)
     for name in reversed(routes.previous):
         if name in useful:
@@ -64,17 +64,17 @@ def require_kept(
     for table, name in sorted(guidance.keep):
         label = screening.label(table, name)
         if table in unused:
-            why = f"{table} is not used, because {unused[table]}. Otherwise, remove"
+            hint = f"{table} is not used, because {unused[table]}. Otherwise, remove"
         elif not name or label in used_columns:
             continue
         elif label in screening.left_out:
-            why = f"{label} is left out, because {screening.left_out[label]}. Otherwise, remove"
+            hint = f"{label} is left out, because {screening.left_out[label]}. Otherwise, remove"
         else:
-            why = (
+            hint = (
                 "Keys and event times are not features, and ids, times, constants and free text "
                 "are not aggregated. Remove"
             )
-        raise BadInput(f"--keep {label} would have no effect", f"{why} this option.")
+        raise BadInput(f"--keep {label} would have no effect", f"{hint} this option.")
 
 
 def _columns(views: Sequence[History | Facts]) -> Iterator[ColumnName]:

@@ -1,7 +1,7 @@
-"""Detects entity attributes that were copied from the outcome of the first or last row.
+"""Detects entity attributes that leak the label of the entity's first or last row.
 
-A value that was fixed in advance says about as much about one of an entity's rows as about the
-others. A current status says much more about the last.
+A static attribute is about equally predictive for all of an entity's rows. A column such as current
+status is far more predictive for the last row.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ _MIN_ROWS, _MAX_ROWS = 30, 50_000
 
 
 class EndRows:
-    """The labeled rows of entities with several rows, in time or file order.
+    """Detects leaks by comparing each entity's first and last rows with its other rows.
 
-    The columns that its methods take have a value for each row of the table.
+    Rows are sorted by event time, or else kept in file order. Columns passed to the methods must be
+    aligned with the full table.
     """
 
     def __init__(self, table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> None:
@@ -45,8 +46,11 @@ class EndRows:
         for name, (ends, others) in self._ends.items():
             if self._evidence(ends) < _MIN_ROWS:
                 continue
-            share = self._explained_variance(column, ends)
-            if share > LEAK_THRESHOLD and self._explained_variance(column, others) < share - 0.1:
+            variance = self._explained_variance(column, ends)
+            if (
+                variance > LEAK_THRESHOLD
+                and self._explained_variance(column, others) < variance - 0.1
+            ):
                 label = self._outcome.column.name
                 return f"it gives away {label} of the {name} row with the same {self._key}"
         return ""

@@ -20,7 +20,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 from tondo.features.durations import DAY
 
 _MAX_EVENT_SPREAD = 60 * DAY
-"""The maximum spread of one event's times. Older times, like signup, describe the entity."""
+"""The maximum gap between an event's timestamps. Older ones are entity attributes."""
 _NEARLY_ALL = 0.98
 _SAMPLE = 20_000
 _BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
@@ -117,7 +117,7 @@ def later_share(column: Column, time: Column, *, or_equal: bool = False) -> floa
 class Validity:
     """The start and end columns of a row's validity period.
 
-    ``revealing`` are the columns that tell when or whether the period ended, including ``end``.
+    ``revealing`` lists the columns that leak when or whether the period ended, including ``end``.
     """
 
     start: str
@@ -169,7 +169,7 @@ def _end_indicators(table: Table, start: Column, end: Column) -> list[str]:
 
 
 def companions(table: Table, time: Column) -> list[str]:
-    """Returns the columns that reveal whether a time is set, like is_dead for died_at."""
+    """Returns the columns that reveal whether ``time`` is null, like is_dead for died_at."""
     is_missing = np.isnan(numbers(time)).astype(np.float64)
     if not is_missing.any():
         return []

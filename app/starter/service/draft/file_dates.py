@@ -19,7 +19,7 @@ from tondo.features.reading.column import Column
 from tondo.features.reading.spelled_dates import month_number
 
 _MAX_SPAN_RATIO = 3
-"""How many times longer one period must be than another to be suspicious."""
+"""A file's date range is suspicious if it exceeds the others by this factor."""
 Times = np.ndarray[tuple[int], np.dtype[np.int64]]
 
 
@@ -37,19 +37,21 @@ def date_order_notes(
 ) -> Iterator[str]:
     """Warns about files that may use a date order other than ``order``.
 
-    Raises BadInput if another order fits a file better, unless the order ``is_named`` by the user.
+    Raises BadInput if another order fits a file better, unless --dates was passed (``is_named``).
     """
     files = [dates for raw, column in columns for dates in _by_file(raw, column)]
     proven = [dates for dates in files if set(dates.by_order) == {order}]
-    settled = {dates.path for dates in proven}
-    settled |= {dates.path for dates in files if _fits_name(dates, order)}
+    verified_paths = {dates.path for dates in proven}
+    verified_paths |= {dates.path for dates in files if _fits_name(dates, order)}
     unproven = []
-    for dates in (dates for dates in files if dates.path not in settled):
-        peers = [each for each in files if each.column == dates.column and each.path in settled]
+    for dates in (dates for dates in files if dates.path not in verified_paths):
+        peers = [
+            each for each in files if each.column == dates.column and each.path in verified_paths
+        ]
         spans = [int(np.ptp(each.by_order[order])) for each in peers if order in each.by_order]
-        if doubt := _order_conflict(dates, order, max(spans, default=None)):
-            problem = f"{dates.path.name}: {dates.column} {doubt}"
-            remedy = "Write that file's dates like 2025-01-31"
+        if conflict := _order_conflict(dates, order, max(spans, default=None)):
+            problem = f"{dates.path.name}: {dates.column} {conflict}"
+            remedy = "Format that file's dates as 2025-01-31"
             if not is_named:
                 raise BadInput(problem, f"{remedy}. If they are {order}, add --dates {order}.")
             yield f"Check: {problem}. {remedy} unless they are {order}."
@@ -81,20 +83,20 @@ def _order_conflict(dates: _FileDates, order: str, usual_span: int | None) -> st
     others = {name: times for name, times in dates.by_order.items() if name != order}
     if order not in dates.by_order:
         return f"seems to be {next(iter(others))}, but other files are {order}"
-    ours = dates.by_order[order]
+    current_times = dates.by_order[order]
     for other, times in others.items():
-        is_spread = usual_span is not None and np.ptp(ours) > _MAX_SPAN_RATIO * max(
+        is_too_long = usual_span is not None and np.ptp(current_times) > _MAX_SPAN_RATIO * max(
             usual_span, int(np.ptp(times)), DAY
         )
         if _fits_name(dates, other):
-            why = "which fits the file's name"
-        elif is_spread:
-            why = "which is closer to the length of the other files' periods"
+            reason = "which fits the file's name"
+        elif is_too_long:
+            reason = "which is closer to the length of the other files' periods"
         else:
             continue
         return (
-            f"covers {_period(ours)} if it is {order} like other files, but {_period(times)} if it "
-            f"is {other}, {why}"
+            f"covers {_period(current_times)} if it is {order} like other files, but "
+            f"{_period(times)} if it is {other}, {reason}"
         )
     return ""
 
@@ -114,7 +116,7 @@ def _fits_name(dates: _FileDates, order: str) -> bool:
 
 
 def _parse_month(name: str) -> int | None:
-    """The month in names such as 2026-11, 20261103, 11_2026 and nov."""
+    """Extracts the month from a name such as 2026-11, 20261103, 11_2026 or nov."""
     year, month = r"(?:19|20)\d\d", r"(0[1-9]|1[0-2])"
     for form in (
         rf"(?<!\d){year}(?:[-_./ ]|/month=)?{month}(?:\d\d)?(?!\d)",

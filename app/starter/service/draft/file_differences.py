@@ -32,7 +32,7 @@ def require_one_encoding(columns: Sequence[RawColumn], encoding: str | None) -> 
 
 
 def require_one_decimal_sign(raw: RawColumn) -> None:
-    """Raises BadInput if one file writes a column like 77,32 and another like 77.32."""
+    """Raises BadInput if a column's decimal separator differs between files."""
     examples: dict[str, str] = {}
     for part, separator in itertools.product(raw.parts if raw.files[1:] else (), ",."):
         texts = part.texts.drop_null()[:_SAMPLE]
@@ -66,7 +66,7 @@ def spelling_notes(raw: RawColumn, finding: Finding, zone: str) -> Iterator[str]
         effect = (
             "All values are assumed to use that unit"
             if finding.unit
-            else f"There it is read as {zone}"
+            else f"Timestamps without a zone are read as {zone}"
         )
         yield (
             f"Check: {raw.name} has {mark} in {example[True]}, but not in {example[False]}. "

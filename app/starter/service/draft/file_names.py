@@ -1,4 +1,4 @@
-"""Warns when a table's file names carry information that its columns lack."""
+"""Warns when file names contain information that is missing from the table's columns."""
 
 from __future__ import annotations
 

@@ -26,9 +26,9 @@ _MIN_AGREEMENT = 0.5
 
 
 class FileRows:
-    """A table's rows as read, with each row's file index in ``files``.
+    """Compares rows across the files that make up a table.
 
-    ``compared`` are the columns that all files have.
+    ``files`` contains each row's file index. ``compared`` lists the columns common to all files.
     """
 
     def __init__(self, table: Table) -> None:
@@ -43,13 +43,13 @@ class FileRows:
         return [n for n in self.compared if is_named_id(as_key(self.table.columns[n]))]
 
     def file_name(self, row: int) -> str:
-        """The name of a row's file, with its folder if another file has the same name."""
+        """Returns the name of a row's file, including the folder if it is ambiguous."""
         path = self.table.files[self.files[row]]
         is_clear = sum(each.name == path.name for each in self.table.files) == 1
         return path.name if is_clear else f"{path.parent.name}/{path.name}"
 
     def codes(self, names: Sequence[str]) -> Ints:
-        """Numbers the distinct combinations of values; null is a value like any other."""
+        """Factorizes the columns into one integer code per row. Nulls compare equal."""
         if not names:
             return np.zeros(len(self.files), np.int64)
         for name in set(names) - set(self._codes):
@@ -63,7 +63,7 @@ class FileRows:
     def successors(self, names: Sequence[str]) -> Ints:
         """Returns the index of each row's next match in a later file, or -1.
 
-        A file's equal rows are paired one by one: two equal lines of an order remain two.
+        Matching is one-to-one, so identical rows within a file are not collapsed.
         """
         codes = self.codes(names)
         pairs = combine_codes(codes, ranks_in_groups(combine_codes(codes, self.files)))
@@ -107,7 +107,7 @@ class FileRows:
         return bool(is_constant) and self.table.columns[name].distinct > 1
 
     def chance(self, names: Sequence[str]) -> float:
-        """The probability that two rows drawn at random are equal in these columns."""
+        """Returns the probability that two random rows match in the given columns."""
         return count_pairs(self.codes(names)) / max(1, count_pairs(self.codes([])))
 
     def agree(self, name: str) -> bool:
@@ -116,13 +116,13 @@ class FileRows:
         rows = np.flatnonzero(successors >= 0)
         for other in (each for each in self.compared if each != name and len(rows)):
             codes = self.codes([other])
-            share = float((codes[rows] == codes[successors[rows]]).mean())
-            if beyond_chance(share, self.chance([other])) > _MIN_AGREEMENT:
+            match_rate = float((codes[rows] == codes[successors[rows]]).mean())
+            if beyond_chance(match_rate, self.chance([other])) > _MIN_AGREEMENT:
                 return True
         return False
 
     def are_equal_by_chance(self, *shared: str) -> bool:
-        """Whether rows that share some columns are equal as often within a file as across files."""
+        """Checks whether duplicates are about as common within files as across files."""
         equal, within = (
             count_pairs(self.codes(self.compared)),
             count_pairs(self._in_file(self.compared)),
@@ -134,6 +134,6 @@ class FileRows:
         return combine_codes(self.codes(names), self.files)
 
 
-def beyond_chance(share: float, chance: float) -> float:
+def beyond_chance(match_rate: float, chance: float) -> float:
     """Returns chance-corrected agreement: 0 at chance level and 1 if all values match."""
-    return (share - chance) / (1 - chance) if chance < 1 else 0.0
+    return (match_rate - chance) / (1 - chance) if chance < 1 else 0.0

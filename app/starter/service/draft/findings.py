@@ -1,4 +1,4 @@
-"""A column's inferred type, and a search for the few values that do not fit it."""
+"""Type inference results, and detection of values that do not match the inferred type."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tondo.features.reading.numbers import MISSING, PLACEHOLDERS
 from tondo.features.values.dtypes import DType
 
 MOSTLY = 0.8
-"""The fraction of values that must be numbers or dates for the rest to be suspicious."""
+"""If this fraction of a column parses as numbers or dates, the other values are suspect."""
 RARE = 0.02
 """The maximum fraction of rows in which unusual values are treated as mistakes."""
 NO_VALUES = "it has no values"
@@ -30,15 +30,15 @@ _NO_VALUE = pa.array(
         | {"0000-00-00", "0000-00-00 00:00:00"}
     )
 )
-"""Words for a missing number or time."""
+"""Strings that represent a missing number or timestamp."""
 
 
 @dataclass(slots=True)
 class Finding:
     """A column's inferred type and the source options needed to read it.
 
-    ``notes`` tell the user what was decided. If ``dtype`` is None, ``why`` has the reason.
-    ``error`` is set for times that cannot be read, and is raised if they are needed.
+    ``notes`` are messages for the user. If inference failed, ``dtype`` is None and ``why`` is the
+    reason. ``error`` is a timestamp parsing error, raised only if the column is required.
     """
 
     dtype: DType | None

@@ -34,16 +34,16 @@ def forecast_notes(
     if lag != ahead:
         yield (
             f"Months and years differ in length, so the lag is {duration_text(lag)}, which always "
-            "ends between the same two rows."
+            "spans the same number of rows."
         )
     yield from _newest_row_notes(table, series, time, lag, half_step)
     if ahead < half_step:
-        hint = f"If a row is only known one step after its {time}, write --ahead {duration(step)}."
+        hint = f"If a row is only known one step after its {time}, pass --ahead {duration(step)}."
         if ahead < HOUR and ahead % MINUTE == 0:
-            hint += f" The unit m is minutes; for months, write --ahead {30 * ahead // MINUTE}d."
+            hint += f" The unit m is minutes; for months, pass --ahead {30 * ahead // MINUTE}d."
         yield (
             f"Check: --ahead is {horizon}, but the rows of a series are about "
-            f"{duration_text(step)} apart, so the score is for the very next row. {hint}"
+            f"{duration_text(step)} apart, so this is a one-step forecast. {hint}"
         )
     elif ahead > span / 2 and table.is_complete:
         yield (
@@ -55,7 +55,7 @@ def forecast_notes(
 def _newest_row_notes(
     table: Table, series: Sequence[str], time: str, lag: int, half_step: int
 ) -> Iterator[str]:
-    """Reports how many rows back the newest row visible to features is."""
+    """Yields a note that expresses the feature lag as a number of rows."""
     keys, times = [table.columns[name] for name in series], table.columns[time]
     past = Past(keys, numbers(times), keys, times)
     edge = -lag - (MARGIN if lag % DAY == 0 and moves_with_clocks(table, time) else 0)
@@ -70,7 +70,7 @@ def _newest_row_notes(
         f"newest of its series is {'usually ' if np.ptp(distances) else ''}{row}."
     )
     if low == high == 2:
-        note += f" If the previous row is known in time, write --ahead {duration(half_step)}."
+        note += f" If the previous row is known in time, pass --ahead {duration(half_step)}."
     yield note
 
 
@@ -82,7 +82,7 @@ def _round_duration(length: float) -> int:
 def lagged_table_notes(
     main: Table, views: Sequence[History | Facts], screening: Screening, guidance: Guidance
 ) -> Iterator[str]:
-    """Says that a forecast does not see the planned rows of linked tables, such as promotions."""
+    """Warns that the lag hides planned events, such as promotions, in linked tables."""
     kept_tables = {table for table, _ in guidance.keep}
     for view in (each for each in views if each.time and each.table.name != main.name):
         name = screening.origin(view.table.name, view.keys[0])[0]

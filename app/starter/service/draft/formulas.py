@@ -12,7 +12,7 @@ from tondo.training.package.arrays import Floats
 
 Columns = Mapping[str, Floats]
 Terms = Mapping[tuple[str, ...], Floats]
-"""Values that are computed from columns, by the names of those columns."""
+"""Regression terms, keyed by the names of their input columns."""
 
 _MIN_ROWS, _MIN_CLASS_ROWS = 40, 30
 _ROWS_PER_TERM = 4
@@ -22,7 +22,7 @@ _MIN_FIT_FRACTION = 0.9
 _ROUNDING = 0.015
 """The error attributable to rounding, as a fraction of the outcome's spread."""
 _EXCEPTIONS = 0.01
-"""The fraction of a class that may break a rule."""
+"""The maximum fraction of a class's rows that may violate a rule."""
 _MIN_CURVE_ROWS, _MAX_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
 _MAX_CLASSES, _MAX_CONDITIONS, _MAX_LOOKUPS = 6, 3, 25
 
@@ -104,13 +104,13 @@ def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
 def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> list[str]:
     """Returns the columns whose comparison determines a class, like ``actual > promised``.
 
-    ``classes`` has a column of 0 and 1 for each class, or a single one for two classes.
+    ``classes`` is one-hot encoded, or a single 0/1 column for a binary target.
     """
     usable = [c for c in classes.T if _MIN_CLASS_ROWS <= c.sum() <= len(c) - _MIN_CLASS_ROWS]
     if classes.shape[1] > _MAX_CLASSES or not usable:
         return []
     for terms in (_linear_terms(quantities), _logs(quantities)):
-        # Of ordered classes, a threshold cuts off the lowest and the highest.
+        # With ordinal classes, only the lowest and highest are separable by one threshold.
         column_sets = [
             set(_minimal_columns(terms, each, _separates, _SHORTLIST)) for each in usable
         ]
@@ -147,7 +147,7 @@ def _linear_terms(quantities: Columns) -> dict[tuple[str, ...], Floats]:
 
 
 def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
-    """The logarithms of positive columns, which turn products into sums."""
+    """Log-transforms the positive columns, so that a linear fit can detect products."""
     return {
         (name, name): np.log(np.where(values > 0, values, np.median(values[values > 0])))
         for name, values in quantities.items()
@@ -156,7 +156,7 @@ def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
 
 
 def _design(terms: Sequence[Floats]) -> Floats:
-    """The standardized terms and a constant, as the columns of a matrix."""
+    """Builds a design matrix from the standardized terms and an intercept."""
     matrix = np.column_stack(terms)
     matrix = matrix / np.maximum(np.abs(matrix).max(axis=0), 1e-300)  # so squares stay finite
     matrix = (matrix - matrix.mean(axis=0)) / np.maximum(matrix.std(axis=0), 1e-12)
@@ -184,21 +184,21 @@ def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST) -> list[tu
 
 
 def _minimal_columns(
-    terms: Terms, target: Floats, holds: Callable[[Floats, Floats], bool], limit: int = 60
+    terms: Terms, target: Floats, predicate: Callable[[Floats, Floats], bool], limit: int = 60
 ) -> list[str]:
-    """Returns the columns in a minimal set of terms that satisfies ``holds``."""
+    """Returns the columns in a minimal set of terms that satisfies ``predicate``."""
     chosen = _shortlist(terms, target, limit)
-    if not chosen or not holds(_design([terms[name] for name in chosen]), target):
+    if not chosen or not predicate(_design([terms[name] for name in chosen]), target):
         return []
     for name in reversed(list(chosen)):
         fewer = [each for each in chosen if each != name]
-        if fewer and holds(_design([terms[each] for each in fewer]), target):
+        if fewer and predicate(_design([terms[each] for each in fewer]), target):
             chosen = fewer
     return list(dict.fromkeys(column for name in chosen for column in name))
 
 
 def _fits(design: Floats, target: Floats) -> bool:
-    """Whether the target is a weighted sum of the terms in most rows, apart from rounding."""
+    """Checks whether a linear fit matches the target in most rows, up to rounding error."""
     rows = np.ones(len(target), dtype=bool)
     for _ in range(4):
         inliers = design[rows]
@@ -215,25 +215,25 @@ def _fits(design: Floats, target: Floats) -> bool:
 
 
 def _separates(design: Floats, target: Floats) -> bool:
-    """Whether a threshold on a weighted sum of the terms decides the class, by logistic regression.
+    """Checks whether the classes follow a linear threshold rule, using logistic regression.
 
-    A rule cuts through the rows, so some are close to it on both sides. Natural classes that are
-    easy to tell apart, such as species, have a gap between them instead.
+    A rule leaves rows close to both sides of the decision boundary. Naturally separable classes,
+    such as species, have a wide margin and are not reported.
     """
-    smaller = min(target.sum(), len(target) - target.sum())
-    if smaller < 10 * design.shape[1]:  # few rows can be separated by chance
+    minority_count = min(target.sum(), len(target) - target.sum())
+    if minority_count < 10 * design.shape[1]:  # few rows can be separated by chance
         return False
     weights = np.zeros(design.shape[1])
     for _ in range(20):
-        chance = 1 / (1 + np.exp(-np.clip(design @ weights, -30, 30)))
-        curvature = design.T @ (design * (chance * (1 - chance))[:, None])
-        step = _inverse(curvature) @ (design.T @ (target - chance))
+        probability = 1 / (1 + np.exp(-np.clip(design @ weights, -30, 30)))
+        curvature = design.T @ (design * (probability * (1 - probability))[:, None])
+        step = _inverse(curvature) @ (design.T @ (target - probability))
         weights += step
         score = design @ weights
         errors = ((score > 0) != (target > 0)).sum()
         if not errors or np.abs(step).max() < 1e-3:
             break
-    if errors > _EXCEPTIONS * smaller:
+    if errors > _EXCEPTIONS * minority_count:
         return False
     # In a gap between two clusters, fewer rows are near the threshold than a little farther out.
     distance = np.abs(score) / score.std()
@@ -241,7 +241,7 @@ def _separates(design: Floats, target: Floats) -> bool:
 
 
 def _conditions(quantities: Columns, categories: Columns, is_member: Mask) -> list[str]:
-    """The columns of a rule such as ``amount > 100 and country == "DE"`` that defines a class."""
+    """Returns the columns in a class-defining rule, like ``amount > 100 and age < 30``."""
     excluded = {}
     for name, values in quantities.items():
         inside, outside = values[is_member], values[~is_member]

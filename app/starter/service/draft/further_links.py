@@ -1,6 +1,7 @@
-"""Finds the foreign keys that the shortest routes to the tables do not follow.
+"""Finds foreign keys that are not on the shortest join path to any table.
 
-Customers and stores may both refer to regions, which is reached through only one of them.
+For example, customers and stores may both reference regions, but the shortest path uses only one of
+those keys.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _NEARLY_ALL = 0.98
 def joined_with(
     column: ColumnName, followed: Sequence[tuple[ColumnName, ColumnName]]
 ) -> set[ColumnName]:
-    """Returns ``column`` and all columns that the joins make equal to it."""
+    """Returns ``column`` and all columns joined to it, directly or transitively."""
     joined = {column}
     while more := {end for pair in followed if joined & set(pair) for end in pair} - joined:
         joined |= more

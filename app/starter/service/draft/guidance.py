@@ -11,11 +11,11 @@ from tondo.app.starter.service.draft.ids import has_whole_numbers
 from tondo.app.starter.service.draft.tables import Column, Table
 
 Ask = Callable[[str, Sequence[str]], str]
-"""Asks the user to choose one of the answers; returns "" if there is no terminal."""
+"""A callback that prompts the user to pick a choice. Returns "" without a terminal."""
 ColumnName = tuple[str, str]
 """A table name and a column name."""
 FILE = "<file>"
-"""The scope of an id that starts again in each file."""
+"""The scope for ids that are unique only within a file."""
 LINK_BY_REGION_HINT = (
     "To use the earlier rows of a table by date, add a column such as region to both files "
     "(one value for all rows will do), and "
@@ -29,12 +29,16 @@ def no_answer(question: str, answers: Sequence[str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Guidance:
-    """The options ``--key``, ``--link`` and ``--keep``, with the names that definitions use.
+    """The user's ``tondo init`` options, resolved to normalized table and column names.
 
-    ``key`` has columns of the main table. ``unlinked`` columns must not be linked. In
-    ``keep``, an empty column name stands for the rows of a table. ``answer`` is ``--answer``.
-    ``within`` maps an id to the column in which it is unique, to ``FILE``, or to "" if it is the
-    same everywhere. ``ids`` is ``--id``, and ``drops_duplicates`` is ``--duplicates`` by table.
+    Attributes:
+        key: The main table's entity key columns (``--key``).
+        unlinked: The columns that must not be joined.
+        keep: The columns passed to ``--keep``. An empty column name means the table's rows.
+        answer: The value of ``--answer``.
+        within: Each id's scope: a column name, ``FILE``, or "" for a global id.
+        ids: The columns passed to ``--id``.
+        drops_duplicates: Whether to deduplicate each table (``--duplicates``).
     """
 
     key: tuple[str, ...] = ()
@@ -53,7 +57,7 @@ class Guidance:
         return {"yes": True, "y": True, "no": False, "n": False}.get(answer)
 
     def confirms(self, question: str) -> bool:
-        """Whether the user answers yes; false without a terminal."""
+        """Asks the user for confirmation. Returns False if there is no terminal."""
         return bool(self.ask_yes_no(question))
 
 
@@ -77,7 +81,7 @@ def read_guidance(
         if table != main.name:
             raise BadInput(
                 f"--key needs a column of {main.name}, but {name} is in {table}",
-                f"Join that column to the file of {main.name}.",
+                f"Add that column to the file for {main.name}.",
             )
         return name
 
@@ -87,8 +91,8 @@ def read_guidance(
         left, equals, right = (part.strip() for part in text.partition("="))
         if not (left and equals and right):
             raise BadInput(
-                f"--link {text} does not name two columns",
-                "Write --link TABLE.COLUMN=TABLE.COLUMN, or TABLE.COLUMN=none for no link.",
+                f"--link {text} must specify two columns",
+                "Use --link TABLE.COLUMN=TABLE.COLUMN, or TABLE.COLUMN=none for no link.",
             )
         source = find(left, "--link", tables)
         if right.casefold() == "none":
@@ -97,8 +101,8 @@ def read_guidance(
         others = [table for table in tables if table.name != source[0]]
         if not others or right.casefold().startswith(f"{source[0]}."):
             raise BadInput(
-                f"--link {text} does not connect two different tables",
-                "Add the other table with --data, and write --link TABLE.COLUMN=TABLE.COLUMN.",
+                f"--link {text} must join two different tables",
+                "Add the other table with --data, and pass --link TABLE.COLUMN=TABLE.COLUMN.",
             )
         links.append((source, find(right, "--link", others)))
     if conflicts := unlinked & {end for ends in links for end in ends}:
@@ -122,11 +126,11 @@ def read_guidance(
 def find_option_column(
     tables: Sequence[Table], predicted: ColumnName, spelling: str, option: str
 ) -> ColumnName:
-    """The column that an option names. Raises BadInput if the option cannot apply to it."""
+    """Resolves an option's value to a column. Raises BadInput if it is unsuitable."""
     table, column = _find_column(tables, predicted[0], spelling, option)
     if (table.name, column.name) == predicted:
         raise BadInput(
-            f"{option} names {column.name}, which is the column to predict",
+            f"{option} cannot use {column.name}, which is the target column",
             f"Pass a different column to {option}.",
         )
     if option == "--link" and column.dtype == "time":

@@ -1,7 +1,7 @@
-"""Finds how far a label looks ahead, and keeps the periods of a split that far apart.
+"""Estimates a label's horizon, which sets the gap between the periods of a split.
 
-A label such as "defaults within a year" is shared by the consecutive rows of a loan. Training rows
-just before the test period would tell a model the outcomes of that period.
+A label such as "defaults within a year" is shared by a loan's consecutive rows. Without a gap, the
+last training rows would leak the test period's labels.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _UNITS = {
 _FORWARD = "next|within|following|coming|future|forward|fwd|ahead|after|later|in"
 _BACKWARD = re.compile(r"(^|_)(last|past|prev|previous|prior|trailing|ago|per)(_|\d|$)")
 _MIN_CORRELATION, _MIN_DECAY = 0.45, 0.35
-"""The correlation of consecutive outcomes, and its fall with distance, that suggest an overlap."""
+"""The minimum autocorrelation and decay that indicate overlapping label windows."""
 _MAX_TIME_EFFECT = 0.15
 _MIN_PAIRS, _MIN_SUBJECTS, _MAX_ROWS = 100, 20, 50_000
 _LAGS = (*range(1, 16), 18, 21, 24, 28, 32, 40, 48, 60, 75, 90, 120, 180, 270, 365)
@@ -81,7 +81,7 @@ def separate(
     """Chooses how to split timed rows. ``subjects`` are repeating keys, most likely first."""
     label, key = outcome.column.name, subjects[0] if subjects else ()
     horizon = named_horizon(table, time, label)
-    why, is_certain = f"{label} seems to look {duration_text(horizon)} ahead", bool(horizon)
+    reason, is_certain = f"{label} seems to look {duration_text(horizon)} ahead", bool(horizon)
     if not is_forecast:
         overlaps = {each: _overlap(table, time, outcome, each) for each in (*subjects, ())}
         if any(overlaps.values()):
@@ -89,28 +89,30 @@ def separate(
         if not horizon:
             horizon = overlaps[key]
             same = f" for the same {' and '.join(key)}" if key else ""
-            why = f"{label} is similar{same} for about {duration_text(horizon)}, and may look ahead"
+            reason = (
+                f"{label} is similar{same} for about {duration_text(horizon)}, and may look ahead"
+            )
     if not horizon:
         return Separation()
     if has_room(table.columns[time], outcome, horizon):
-        note = f"{why}, so the split leaves that gap between its periods: see GAP in model.py."
+        note = f"{reason}, so the split leaves that gap between its periods: see GAP in model.py."
         return Separation(gap=horizon, notes=[note])
-    why += ", but the rows cover too little time for such a gap in the split"
+    reason += ", but the rows cover too little time for such a gap in the split"
     # A quantity such as a country's population changes slowly without looking ahead.
     is_likely = is_certain or outcome.answer != "value"
     has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _MIN_SUBJECTS
     if is_likely and has_subjects and not (is_forecast or _follows_time(table, time, outcome)):
-        return Separation(by=key, notes=[f"{why}.", *group_split_notes(table, key, "")])
-    check = f"Check: {why}. If it is only known that much later, the score may be too high."
-    return Separation(notes=[check] if is_likely else [])
+        return Separation(by=key, notes=[f"{reason}.", *group_split_notes(table, key, "")])
+    warning = f"Check: {reason}. If it is only known that much later, the score may be too high."
+    return Separation(notes=[warning] if is_likely else [])
 
 
 def _follows_time(table: Table, time: str, outcome: Outcome) -> bool:
-    """Whether subjects share the outcomes of a period, which a split by subject would reveal."""
+    """Checks whether labels depend on time, which would leak in a split by subject."""
     times, outcomes = numbers(table.columns[time]), outcome.numbers()
     rows = ~(np.isnan(times) | np.isnan(outcomes[:, 0]))
-    same_moment = group_agreement(key_codes(table, [time]), outcomes)
-    return max(same_moment, explained_variance(times[rows], outcomes[rows])) > _MAX_TIME_EFFECT
+    time_agreement = group_agreement(key_codes(table, [time]), outcomes)
+    return max(time_agreement, explained_variance(times[rows], outcomes[rows])) > _MAX_TIME_EFFECT
 
 
 def duration_text(length: int) -> str:

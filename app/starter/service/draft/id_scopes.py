@@ -1,4 +1,4 @@
-"""Measures whether an id means the same thing in different scopes, such as files or stores."""
+"""Tests whether an id refers to the same entity across scopes, such as files or stores."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class IdScopes:
 
     @property
     def is_unique(self) -> bool:
-        """Whether a scope has each id once, and not by chance; a few mistakes are allowed."""
+        """Whether ids are nearly unique within each scope, beyond what chance explains."""
         expected = count_pairs(self._ids) * _chance(self._scopes)
         return expected >= 4 and count_pairs(self._scoped_ids) <= 0.1 * expected
 
@@ -70,8 +70,11 @@ class IdScopes:
                 is_exact = (codes[a] == codes[b]).mean() > _NEARLY_ALL
                 if column.dtype != "time" or not is_exact:
                     continue  # it grows with the id in every scope, as a date or a counter does
-            is_telling = len(a) * (1 - chance) >= _MIN_EVIDENCE / 2
-            if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT:
+            is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE / 2
+            if (
+                is_informative
+                and beyond_chance((codes[a] == codes[b]).mean(), chance) > _MIN_AGREEMENT
+            ):
                 return True
             limit = max(_MIN_AGREEMENT, 3 / np.sqrt(len(a)))
             if is_number(column) and correlation(values[a], values[b]) > limit:
@@ -79,17 +82,21 @@ class IdScopes:
         return False
 
     def attributes(self, *, over_time: bool) -> list[str]:
-        """The columns that are constant for an id within a scope, but not for the whole scope.
+        """Returns the columns that are constant per scoped id but vary within a scope.
 
-        With ``over_time``, rows of the same moment, such as the lines of an order, prove nothing.
+        If ``over_time`` is true, rows with the same id and timestamp, such as order lines, count
+        once.
         """
         a, b = self._repeats(over_time=over_time)
         names = []
         for column in self._others() if len(a) else ():
             codes = group_codes([column.values]) + 1
             chance = count_pairs(combine_codes(codes, self._scopes)) / count_pairs(self._scopes)
-            is_telling = len(a) * (1 - chance) >= _MIN_EVIDENCE
-            if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL:
+            is_informative = len(a) * (1 - chance) >= _MIN_EVIDENCE
+            if (
+                is_informative
+                and beyond_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL
+            ):
                 names.append(column.name)
         return names
 
@@ -113,7 +120,7 @@ class IdScopes:
 
     @property
     def has_own_ranges(self) -> bool:
-        """Whether each scope counts up from the first id, but they end at different ids."""
+        """Whether ids restart in each scope and reach different maximum values."""
         values = take(self._key, self._rows[self._first]).values
         ranks = np.unique(values.to_numpy(zero_copy_only=False), return_inverse=True)[1]
         scopes = combine_codes(self._scopes[self._first])
@@ -126,7 +133,7 @@ class IdScopes:
 
     @property
     def counts_events(self) -> bool:
-        """Whether a scope's later rows have the higher ids, as with order numbers."""
+        """Whether ids increase over time within each scope, like order numbers."""
         if not (time := event_time(self._table)):
             return False
         rows, scopes = self._rows[self._first], self._scopes[self._first]
@@ -138,15 +145,15 @@ class IdScopes:
         )
 
     def _repeats(self, *, over_time: bool) -> tuple[Ints, Ints]:
-        """Pairs of rows with the same id and scope."""
+        """Returns index pairs for rows with the same id and scope."""
         rows = np.arange(len(self._rows))
         if over_time and (time := event_time(self._table)):
-            moments = key_codes(self._table, [time])[self._rows]
-            rows = np.unique(combine_codes(self._scoped_ids, moments), return_index=True)[1]
+            time_codes = key_codes(self._table, [time])[self._rows]
+            rows = np.unique(combine_codes(self._scoped_ids, time_codes), return_index=True)[1]
         return _neighbors(rows, self._scoped_ids)
 
     def _scope_changes(self) -> tuple[Ints, Ints]:
-        """Pairs of successive rows with the same id, but different scopes."""
+        """Returns index pairs for consecutive rows with the same id but different scopes."""
         rows = np.arange(len(self._rows))
         if time := event_time(self._table):
             rows = np.argsort(numbers(take(self._table.columns[time], self._rows)))
@@ -161,12 +168,12 @@ class IdScopes:
 
 
 def _neighbors(rows: Ints, groups: Ints) -> tuple[Ints, Ints]:
-    """Pairs each of the rows with the next one of its group."""
+    """Pairs each row with the next row in the same group."""
     rows = rows[np.argsort(groups[rows], kind="stable")]
     is_pair = np.diff(groups[rows]) == 0
     return rows[:-1][is_pair], rows[1:][is_pair]
 
 
 def _chance(codes: Ints) -> float:
-    """The probability that two rows have the same code."""
+    """Returns the probability that two random rows have the same code."""
     return count_pairs(codes) / max(1, math.comb(len(codes), 2))

@@ -18,13 +18,13 @@ from tondo.app.starter.service.draft.measures import numbers
 from tondo.app.starter.service.draft.tables import Column
 
 _MAX_RANKS = 30
-"""A column such as ``floor_number`` with more values than this is taken for an identifier."""
+"""A column like ``floor_number`` is treated as an id above this many distinct values."""
 _CATEGORIES = ((100, 5), (1_000, 20))
 """Limits for a category: (maximum distinct values, minimum average rows per value)."""
 
 
 def has_whole_numbers(column: Column) -> bool:
-    """Whether a float column only has integers, as pandas writes keys that have gaps."""
+    """Checks whether a float column contains only integers, like nullable pandas keys."""
     if column.dtype != "float":
         return False
     for values in (column.values[:100], column.values):  # most floats fail in the first rows

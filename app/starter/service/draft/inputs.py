@@ -37,7 +37,7 @@ def usable_columns(
     """Returns the informative columns that do not leak the outcome on their own.
 
     ``ids`` maps each id to its whole key, which may include a tenant.
-    ``has_same_row`` says that the model reads values of the row that it predicts.
+    ``has_same_row`` is true if the model uses the predicted row's own columns as inputs.
     """
     outcome = screening.evidence.outcome
     repeated = [name for name in names if name in ids and not is_unique(table, ids[name])]
@@ -52,13 +52,13 @@ def usable_columns(
             if names_a_row_number(name) and is_row_id(column):
                 screening.leave_out(table.name, name, "it is unique in nearly every row")
                 continue
-            why = _leak(column, name in ids, groups, screening) if has_same_row else ""
-            if why and screening.suspect(table.name, name, why):
+            reason = _leak(column, name in ids, groups, screening) if has_same_row else ""
+            if reason and screening.suspect(table.name, name, reason):
                 continue
-            if not why and (why := _omission_reason(table, column, time)):
-                screening.leave_out(table.name, name, why)
+            if not reason and (reason := _omission_reason(table, column, time)):
+                screening.leave_out(table.name, name, reason)
                 continue
-            if has_same_row and name not in ids and not why:
+            if has_same_row and name not in ids and not reason:
                 values = take(column, screening.evidence.rows)
                 screening.warn(table.name, name, screening.evidence.warning(values))
         usable.append(name)
@@ -81,8 +81,8 @@ def without_totals(
     keys = dict.fromkeys([*repeated[:_MAX_GROUPINGS], *linked])
 
     def is_total(name: str) -> bool:
-        why = next(filter(None, (totals.reason(key, table.columns[name]) for key in keys)), "")
-        return bool(why) and screening.suspect(table.name, name, why)
+        reason = next(filter(None, (totals.reason(key, table.columns[name]) for key in keys)), "")
+        return bool(reason) and screening.suspect(table.name, name, reason)
 
     return [name for name in names if name in ids or not is_total(name)]
 
@@ -94,8 +94,8 @@ def _leak(
     screening: Screening,
 ) -> str:
     evidence = screening.evidence
-    if why := evidence.leak(take(column, evidence.rows), is_id=is_row_id(column)):
-        return why
+    if reason := evidence.leak(take(column, evidence.rows), is_id=is_row_id(column)):
+        return reason
     if has_same_nulls(column, evidence.outcome.column):
         return f"it is empty in nearly the same rows as {evidence.outcome.column.name}"
     keys = (key for key, outcomes in groups.items() if not is_id and outcomes.include(column))
@@ -106,16 +106,16 @@ def _omission_reason(table: Table, column: Column, time: str) -> str:
     if time and column.dtype == "time":
         if is_period_of(column, table.columns[time]):
             return f"it is only a rounded form of {time}"
-        if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
-            return f"it is not before {time} in {share:.0%} of the rows that have both"
+        if (fraction := later_share(column, table.columns[time], or_equal=True)) > 0.5:
+            return f"it is not before {time} in {fraction:.0%} of the rows that have both"
         if later_share(column, table.columns[time]) > _MAX_RARE_FRACTION:
             return late_time_reason(column.name, time)
     if not column.known:
         return "it has no values"
     if "<" in column.dtype:
         has_one_length = len(pc.list_value_length(column.values).unique()) == 1
-        why = "init only uses the length of a list, which is the same in all rows"
-        return f"{why}. To use the items, give each its own column" if has_one_length else ""
+        reason = "init only uses the length of a list, which is the same in all rows"
+        return f"{reason}. To use the items, give each its own column" if has_one_length else ""
     if column.distinct < 2 and column.known < table.rows:
         return (
             f"it has one value in {column.known:,} rows and is empty in the other "
@@ -152,23 +152,23 @@ def drop_determining(
         origins[label], columns[label], owners[label] = (index, name), column, facts.table.name
         if not is_unique(table, facts.columns):  # such as a list price, which many rows share
             trusted.add(label)
-    moments = numbers(take(table.columns[time], evidence.rows)) if time else 0.0
+    event_times = numbers(take(table.columns[time], evidence.rows)) if time else 0.0
     for label, column in columns.items():
         if column.dtype == "time":  # the model reads its age
-            ages = pa.array(moments - numbers(column), from_pandas=True)
+            ages = pa.array(event_times - numbers(column), from_pandas=True)
             columns[label] = Column(column.name, "float", ages)
     dropped: set[tuple[int, str]] = set()
     while members := evidence.determining(columns):
         display_names = [screening.label(owners[each], origins[each][1]) for each in members]
-        together = " and ".join(dict.fromkeys(display_names))
+        joined_names = " and ".join(dict.fromkeys(display_names))
         verb = "together determine" if len(set(display_names)) > 1 else "determines"
-        why = f"{together} {verb} {evidence.outcome.column.name}"
+        reason = f"{joined_names} {verb} {evidence.outcome.column.name}"
         suspects = evidence.implicated({each: columns[each] for each in members}, trusted)
         if len(columns) == 1 and not dropped:
             suspects = []  # without its only input there would be no model, so it gets a note
-        leaks = [m for m in suspects if screening.suspect(owners[m], origins[m][1], why)]
+        leaks = [m for m in suspects if screening.suspect(owners[m], origins[m][1], reason)]
         if not leaks:
-            screening.note(f"Check: {why}, so the score will be close to perfect.")
+            screening.note(f"Check: {reason}, so the score will be close to perfect.")
         # The other totals of a leaking column go with it.
         leaks = [
             n for n in columns if screening.label(owners[n], origins[n][1]) in screening.suspects

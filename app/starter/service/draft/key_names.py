@@ -42,14 +42,14 @@ _IRREGULAR = {"people": "person", "children": "child", "men": "man", "women": "w
 
 
 def singular(word: str) -> str:
-    """Reduces an English noun's singular and plural to one form, which may not be a word."""
+    """Stems an English noun so that its singular and plural forms compare equal."""
     word = _IRREGULAR.get(word, word)
     word = re.sub(r"(?<=.)(ies|ie)$", "y", word)
     return re.sub(r"(?<=..)(s|x|ch|sh)es?$|(?<=..[^su])s$", r"\1", word)
 
 
 def row_name(table: str) -> str:
-    """The singular of a table's name, such as ``company`` for ``companies``."""
+    """Returns the singular form of a table name, such as ``company`` for ``companies``."""
     name = re.sub(r"(?<=..)ies$", "y", _IRREGULAR.get(table, table))
     return re.sub(r"(?<=..)(ss|x|ch|sh)es$|(?<=..[^su])s$", r"\1", name)
 
@@ -77,7 +77,7 @@ def _split(name: str) -> tuple[tuple[str, ...], str]:
 
 
 def subject(name: str) -> str:
-    """A column's name without its key suffix: ``customer`` for ``customer_id``, "" for ``id``."""
+    """Strips the key marker from a column name: ``customer_id`` becomes ``customer``."""
     return "_".join(_split(name)[0])
 
 

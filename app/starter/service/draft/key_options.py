@@ -32,7 +32,7 @@ def with_key_options(
     )
     if conflicts := id_columns & guidance.keep:
         raise BadInput(
-            f"--id and --keep both name {'.'.join(min(conflicts))}",
+            f"--id and --keep cannot both be used for {'.'.join(min(conflicts))}",
             "Remove one of the two options.",
         )
     return replace(
@@ -45,9 +45,9 @@ def with_key_options(
 
 def _scope(text: str, tables: Sequence[Table], predicted: ColumnName) -> tuple[ColumnName, str]:
     left, _, right = (part.strip() for part in text.partition("="))
-    hint = "Write --within ID=COLUMN, --within ID=file or --within ID=none."
+    hint = "Use --within ID=COLUMN, --within ID=file or --within ID=none."
     if not (left and right):
-        raise BadInput(f"--within {text} does not say where the id is unique", hint)
+        raise BadInput(f"--within {text} must specify an id and its scope", hint)
     key = find_option_column(tables, predicted, left, "--within")
     table = next(table for table in tables if table.name == key[0])
     if right.casefold() == "none":
@@ -57,7 +57,7 @@ def _scope(text: str, tables: Sequence[Table], predicted: ColumnName) -> tuple[C
             raise BadInput(f"{table.name} has only one file", f"Remove --within {text}.")
         return key, FILE
     if find_column([table], right, "--within")[1].name == key[1]:
-        raise BadInput(f"--within {text} names the same column twice", hint)
+        raise BadInput(f"--within {text} must use two different columns", hint)
     return key, find_option_column([table], predicted, right, "--within")[1]
 
 
@@ -67,6 +67,6 @@ def _duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
         example = tables[0].name
         raise BadInput(
             f"--duplicates {text} needs a table and either drop or keep",
-            f"For example, write --duplicates {example}=drop or --duplicates {example}=keep.",
+            f"For example, pass --duplicates {example}=drop or --duplicates {example}=keep.",
         )
     return find_table(tables, name).name, action == "drop"

@@ -35,11 +35,11 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
         if topic not in ("", "num", "numeric", "int", "float") and not _ATTRIBUTE.fullmatch(topic):
             continue
         if attribute := next(filter(_ATTRIBUTE.fullmatch, attributes), ""):
-            why = (
+            reason = (
                 f"its meaning seems to differ for each {attribute}. Give each {attribute} its "
                 f"own column, or add --keep {label} to aggregate them together"
             )
-            screening.leave_out(table.name, name, why)
+            screening.leave_out(table.name, name, reason)
             screening.suspects.append(label)
         elif attribute := next((n for n in attributes if _sets_range(table, n, column)), ""):
             note = (

@@ -1,4 +1,4 @@
-"""Warns of keys that tie rows together in a way that the project does not handle."""
+"""Warns about reused ids, and about linked entities that appear on both sides of a split."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
         table, columns = by_name[owner], links.same_keys((owner, name))
         if any(by_name[t].columns[n].is_unique for t, n in columns):
             continue
-        lasts = any(names_an_entity(n) for _, n in columns)
-        if (lasts and event_time(table)) or find_validity(table, [name]):
+        is_entity = any(names_an_entity(n) for _, n in columns)
+        if (is_entity and event_time(table)) or find_validity(table, [name]):
             continue  # the rows are versions
         scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))
         if scopes.is_shared and not scopes.agrees:

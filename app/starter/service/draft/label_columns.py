@@ -13,18 +13,18 @@ from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.numbers import PLACEHOLDERS
 
 _MAX_LABELS, _MAX_KEYS = 200, 100_000
-"""Up to this many distinct values are labels, or may be keys with stray spaces."""
+"""The maximum number of distinct values for normalizing labels and for trimming keys."""
 _MAX_SPELLINGS = 200
 _FEW_LABELS, _FREQUENT, _MAX_TYPOS = 10, 20, 3
 _ALLELES = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
 _PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
 _TRUTH = {word: word == pair[0] for pair in _PAIRS for word in pair}
 _PARTNER = {"t": "f", "f": "t", "1": "0", "0": "1"}
-"""Values that only mean yes or no together with their partner: F alone may be a grade."""
+"""Values that are boolean only if their opposite also occurs. F alone may be a grade."""
 
 
 def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
-    """Reads each label as its most frequent spelling, and placeholders and typos as null."""
+    """Maps label variants to the most common spelling, and placeholders and typos to null."""
     finding = Finding("str")
     distinct, rows = raw.texts().drop_null().value_counts().flatten()
     if len(distinct) > _MAX_KEYS:
@@ -93,14 +93,14 @@ def _normalize(text: str) -> str:
 
 def _spellings(counts: Mapping[str, int], key: Callable[[str], object]) -> dict[str, str]:
     """Maps each variant to the most frequent spelling, preferring trimmed strings."""
-    usual: dict[object, str] = {}
+    canonical: dict[object, str] = {}
     for text in sorted(counts, key=lambda text: (text != _trim(text), -counts[text], text)):
-        usual.setdefault(key(text), text)
-    return {text: usual[key(text)] for text in counts if usual[key(text)] != text}
+        canonical.setdefault(key(text), text)
+    return {text: canonical[key(text)] for text in counts if canonical[key(text)] != text}
 
 
 def _is_flag(counts: Mapping[str, int]) -> bool:
-    """Whether a column says yes or no, apart from placeholders and a few typos."""
+    """Checks whether a column is boolean, ignoring placeholders and a few typos."""
     rows: dict[str, int] = {}
     for text, count in counts.items():
         if text.strip().casefold() not in {"", "na", *PLACEHOLDERS}:
@@ -114,7 +114,7 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
 
 
 def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
-    """Maps all words for yes, and for no, to those of the most frequent pair."""
+    """Maps boolean variants to the column's most common pair, such as yes/no."""
     flags = {text: count for text, count in counts.items() if _normalize(text) in _TRUTH}
     pair = max(_PAIRS, key=lambda pair: sum(n for t, n in flags.items() if _normalize(t) in pair))
     total = sum(flags.values())
@@ -136,7 +136,10 @@ def _typos(counts: Mapping[str, int], spellings: Mapping[str, str], *, is_flag: 
 
 
 def _is_typo(text: str, label: str) -> bool:
-    """Whether a word is nearly a label. Plan 2 and Type B are not typos of Plan 1 and Type A."""
+    """Checks whether ``text`` is a likely misspelling of ``label``.
+
+    Values that differ only in the last character, such as Type A and Type B, are not typos.
+    """
     if len(label) < 5 or text[:-1] == label[:-1] or not text.replace(" ", "").isalpha():
         return False
     is_near = difflib.SequenceMatcher(None, text, label).ratio() >= 0.8

@@ -1,4 +1,4 @@
-"""The option --blank-is-no, for a label that is a mark such as x, or else empty."""
+"""Implements --blank-is-no, which treats blank labels as the negative class."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
     mark = column.values.drop_null()[0].as_py()
     problem = f"{label} is {mark!r} in {column.known:,} rows and blank in the other {blanks:,}"
     if str(mark).strip().casefold() in _NO:
-        raise BadInput(problem, "Write the other value into the blank cells where it applies.")
+        raise BadInput(problem, "Fill in the positive label in the rows where it applies.")
     if not (is_requested or guidance.confirms(f"{problem}. Does blank mean no?")):
         raise BadInput(problem, "If blank means no, add --blank-is-no.")
     return replace(

@@ -45,9 +45,9 @@ _MIN_GROUPS, _MAX_CATEGORIES, _MAX_COMPARED = 20, 30, 60
 
 @dataclass(frozen=True)
 class Evidence:
-    """A sample of the rows with a known outcome, against which columns are tested.
+    """A sample of labeled rows, used to test columns for target leakage.
 
-    The columns that its methods take have one value for each of ``rows``.
+    Columns passed to the methods must be aligned with ``rows``.
     """
 
     outcome: Outcome
@@ -72,8 +72,8 @@ class Evidence:
     def leak(self, column: Column, *, is_id: bool = False, limit: float = LEAK_THRESHOLD) -> str:
         """Returns the reason why a column may leak the outcome, or ""."""
         name, values = column.name, numbers(column)
-        if why := describe_leak(name, values, self.outcomes, is_id=is_id, limit=limit):
-            return why
+        if reason := describe_leak(name, values, self.outcomes, is_id=is_id, limit=limit):
+            return reason
         is_known = ~np.isnan(values)
         if self.implies_outcome(is_known):
             return f"{name} is filled in almost only for one value of {self.outcome.column.name}"
@@ -84,7 +84,7 @@ class Evidence:
         return ""
 
     def implies_outcome(self, is_marked: Mask) -> bool:
-        """Whether only rows of one class are marked, as only returned orders have a refund."""
+        """Checks whether a mask selects almost only one class, as a refund implies a return."""
         if self.outcome.answer != "probability" or is_marked.sum() < 2 * _MIN_ROWS:
             return False
         for is_member in (self.outcomes[:, 0] > 0, self.outcomes[:, 0] == 0):
@@ -97,11 +97,11 @@ class Evidence:
         """Returns a warning if a retained column explains most of a binary outcome."""
         if self.outcome.answer != "probability":
             return ""
-        share = self.explained(numbers(column))
-        if share <= _WARNING_THRESHOLD:
+        score = self.explained(numbers(column))
+        if score <= _WARNING_THRESHOLD:
             return ""
         return (
-            f"Check: {column.name} alone explains {share:.0%} of the outcome. If it is not known "
+            f"Check: {column.name} alone explains {score:.0%} of the outcome. If it is not known "
             "in advance, remove it from definitions.py."
         )
 
@@ -124,7 +124,7 @@ class Evidence:
         return names or lookup_columns(categories, outcomes) or self._equality_columns(columns)
 
     def _equality_columns(self, columns: Mapping[str, Column]) -> list[str]:
-        """Two columns whose equality is the outcome, such as the booked and the assigned room."""
+        """Finds two columns whose equality matches the label, like booked and assigned room."""
         if self.outcome.answer != "probability":
             return []
         keys = {n: c.values[:_FORMULA_SAMPLE] for n, c in columns.items() if c.is_key}
@@ -136,7 +136,7 @@ class Evidence:
         return []
 
     def nearly_determining(self, columns: Mapping[str, Column]) -> list[str]:
-        """The names of a few columns from which a flexible model predicts almost perfectly."""
+        """Returns a small set of columns, if any, that predicts the label almost perfectly."""
         values = {name: numbers(column) for name, column in columns.items()}
         if self.outcome.answer == "value":
             sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
@@ -147,11 +147,11 @@ class Evidence:
 
     def presence_warning(self, table: str, is_listed: Mask) -> str:
         """Warns if merely having a row in an untimed table predicts the outcome."""
-        share = self.explained(is_listed.astype(np.float64))
-        if share < _MIN_EXPLAINED + 15 / len(is_listed):
+        explained = self.explained(is_listed.astype(np.float64))
+        if explained < _MIN_EXPLAINED + 15 / len(is_listed):
             return ""
         name = self.outcome.column.name
-        effect = f"having a row in {table} explains {share:.0%} of {name}"
+        effect = f"having a row in {table} explains {explained:.0%} of {name}"
         if self.outcome.answer == "probability":
             listed, others = (self.outcomes[rows].mean() for rows in (is_listed, ~is_listed))
             effect += f" (its rate is {listed:.0%} with one, and {others:.0%} without)"
@@ -166,11 +166,11 @@ class Evidence:
         The data cannot show which are written after the outcome. A column is retained only if it is
         not predictive on its own, or is ``trusted`` while others are not.
         """
-        shares = {name: self.explained(numbers(column)) for name, column in columns.items()}
+        scores = {name: self.explained(numbers(column)) for name, column in columns.items()}
         suspects = [name for name in columns if name not in trusted] or list(columns)
         chance = 2 * min(32, len(self.rows) / 20) / len(self.rows)
-        strongest = max(suspects, key=lambda name: shares[name])
-        return [name for name in suspects if name == strongest or shares[name] > chance + 0.01]
+        strongest = max(suspects, key=lambda name: scores[name])
+        return [name for name in suspects if name == strongest or scores[name] > chance + 0.01]
 
 
 def has_same_nulls(column: Column, outcome: Column) -> bool:
@@ -185,11 +185,10 @@ def has_same_nulls(column: Column, outcome: Column) -> bool:
 
 
 class GroupOutcomes:
-    """The outcomes of each group of rows, to recognize columns that were computed from them.
+    """Detects columns that were computed from their group's labels.
 
-    A customer's ``return_rate`` is such a column if it includes the orders to be predicted. An
-    honest column cannot be closer to a group's mean outcome than sampling noise allows, but such a
-    column is.
+    An example is a customer's ``return_rate`` that includes the orders being predicted. Such a
+    column matches the group's mean label more closely than sampling noise allows.
     """
 
     def __init__(self, outcome: Outcome, key: Collection[Column]) -> None:
@@ -214,7 +213,7 @@ class GroupOutcomes:
         return self._noise > 0
 
     def include(self, column: Column) -> bool:
-        """Whether a column, with a value for every row, is its group's mean or total outcome."""
+        """Checks whether a full-length column matches each group's label mean or sum."""
         if not (self.can_tell and is_number(column)):
             return False
         values = numbers(column)

@@ -14,11 +14,11 @@ _MAX_ROWS_TO_REFIT = 200_000
 _SMALL_DATA_PARAMETERS = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
 _LARGE_DATA_PARAMETERS = {"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}
 _MIN_INPUTS = 5
-"""A tree can only learn how inputs interact if it gets several of them."""
+"""The minimum number of features sampled per tree, so that trees capture interactions."""
 
 
 def learner_arguments(choices: Choices) -> dict[str, str]:
-    """The arguments of ``CanvasModel`` that control fitting, as Python source by name."""
+    """Returns the ``CanvasModel`` training arguments as Python code, keyed by name."""
     rows, half_life = choices.main.rows, half_life_days(choices)
     return {
         "parameters": json.dumps(_parameters(choices)),
@@ -41,10 +41,10 @@ def _parameters(choices: Choices) -> dict[str, float]:
 
 
 def half_life_days(choices: Choices) -> int:
-    """Returns half the data's time span in days; 0 for a random split or under a week.
+    """Returns the half-life of sample weights in days, which is half the data's time span.
 
-    That lets a model follow changes over time. If nothing changes, it costs about as much as
-    leaving out a tenth of the rows.
+    Returns 0 for a random split or less than a week of data. Favoring recent rows helps the model
+    track drift. Without drift, it costs about as much accuracy as dropping 10% of the rows.
     """
     if choices.by:
         return 0

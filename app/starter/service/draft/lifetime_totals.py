@@ -1,8 +1,8 @@
-"""Recognizes columns that were computed from all rows of an entity, including later ones.
+"""Detects columns that aggregate an entity's entire history, including future rows.
 
-That a column predicts later rows proves nothing: a credit limit does so, too. But if a column was
-fixed in advance, the chance variation of earlier and later rows stays independent once its value is
-known. If it is their total, more in one part means less in the other.
+Being predictive does not prove leakage: a credit limit is predictive too. Instead, the test
+conditions on the column. Earlier and later rows remain independent if the column was set in
+advance, but become negatively correlated if it is their total.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from tondo.training.package.arrays import Floats
 
 _MIN_ENTITIES, _MAX_ENTITIES, _MAX_COLUMNS = 15, 5_000, 30
 _MIN_INFORMATIVE = 8
-"""With fewer entities that differ from the usual value, columns match an aggregate by chance."""
+"""The minimum number of entities that differ from the mode, to rule out chance matches."""
 _RARE_FRACTION = 0.02
 _PIECES = 8
 """The number of segments in a piecewise linear fit."""
@@ -54,7 +54,7 @@ class _Aggregate:
 
 
 class _Events:
-    """The rows of a table by entity. ``codes`` are the entities, -1 for rows that do not count."""
+    """A table's rows grouped by entity. Rows whose entity code is -1 are ignored."""
 
     def __init__(self, codes: Ints, entities: int, times: Floats) -> None:
         rows = np.flatnonzero((codes >= 0) & (codes < entities) & ~np.isnan(times))
@@ -170,7 +170,7 @@ class LifetimeTotals:
         return self.end_rows(key).reason(column)
 
     def end_rows(self, key: tuple[str, ...]) -> EndRows:
-        """The first and the last rows of ``main`` for each value of a key."""
+        """Returns the cached first/last-row leak detector for a key."""
         if key not in self._end_rows:
             self._end_rows[key] = EndRows(self._main, self._time, self._outcome, key)
         return self._end_rows[key]
@@ -277,7 +277,7 @@ def _aggregate_name(table: Table, column: str) -> str:
 
 
 def _count_informative(values: Floats) -> int:
-    """The number of known values other than the most common one."""
+    """Counts the non-NaN values that differ from the mode."""
     counts = np.unique(values[~np.isnan(values)], return_counts=True)[1]
     return int(counts.sum() - counts.max(initial=0))
 
@@ -315,14 +315,14 @@ def _equals(values: Floats, aggregate: _Aggregate) -> bool:
 
 
 def _includes(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
-    """Whether knowing the values makes the two parts of an aggregate offset each other."""
-    conditional, freedom = _partial_correlation(aggregate, [values, *controls])
+    """Checks whether the earlier and later parts are negatively correlated given ``values``."""
+    conditional, dof = _partial_correlation(aggregate, [values, *controls])
     if conditional > -0.1:
         return False
     # With one winner in each race, the parts offset each other anyway.
     baseline = min(0.0, _partial_correlation(aggregate, controls, ~np.isnan(values))[0])
     before, after = np.arctanh(np.clip([baseline, conditional], -0.99, 0.99))
-    return bool((before - after) * np.sqrt(freedom) > _STANDARD_ERRORS)
+    return bool((before - after) * np.sqrt(dof) > _STANDARD_ERRORS)
 
 
 def _partial_correlation(
@@ -330,14 +330,14 @@ def _partial_correlation(
 ) -> tuple[float, int]:
     """Returns the two parts' partial rank correlation and degrees of freedom."""
     is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & among
-    freedom = int(is_known.sum()) - _PIECES * len(controls) - 3
-    if freedom < _MIN_ENTITIES:
+    dof = int(is_known.sum()) - _PIECES * len(controls) - 3
+    if dof < _MIN_ENTITIES:
         return 0.0, 0
     parts = np.column_stack([aggregate.earlier, aggregate.later])[is_known]
     residuals = _residuals(parts, [each[is_known] for each in controls])
     if (residuals.var(axis=0) <= 1e-4 * parts.var(axis=0)).any() or not parts.std(axis=0).all():
         return 0.0, 0
-    return correlation(*map(_ranks, (residuals / parts.std(axis=0)).T)), freedom
+    return correlation(*map(_ranks, (residuals / parts.std(axis=0)).T)), dof
 
 
 def _residuals(targets: Floats, controls: Sequence[Floats]) -> Floats:

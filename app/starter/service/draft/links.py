@@ -1,4 +1,4 @@
-"""Finds the columns that connect tables, from their names and their values."""
+"""Infers foreign keys between tables from column names and values."""
 
 from __future__ import annotations
 
@@ -38,18 +38,18 @@ from tondo.app.starter.service.draft.tables import Column, Table
 _LOW_OVERLAP, _MAJORITY, _NEARLY_ALL = 0.05, 0.5, 0.9
 """Thresholds for the fraction of one column's values that occur in another."""
 _MIN_VALUES = 10
-"""Fewer equal values than this may be a coincidence."""
+"""The minimum number of matching values needed to rule out coincidence."""
 _MANY_VALUES = 20
 _SPARSE = 4
-"""Integers that are usually this far apart are not matched by chance."""
+"""The median gap at which integer keys are too sparse to match by chance."""
 _SAMPLE_SIZE, _MAX_SHARED_COLUMNS = 200, 6
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """Two columns of different tables that have the same keys; ``source`` refers to ``target``.
+    """A foreign key relationship in which ``source`` references ``target``.
 
-    A possible link ``is_likely`` if it deserves a mention even when both tables are used anyway.
+    ``is_likely`` marks a candidate that is worth reporting even if both tables are already in use.
     """
 
     source: ColumnName
@@ -69,12 +69,16 @@ class Link:
 class Links:
     """The confirmed and candidate links between tables.
 
-    ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
-    values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
-    hold additional rows of the main table, and are never linked. ``parallel`` links may exist
-    beside that of another column to the same key, which they map to. The user has ``denied`` some
-    possible links, and ``unlinked`` some columns. ``tenants`` maps a key to the column of its table
-    within which it is unique.
+    Attributes:
+        certain: Confirmed links.
+        possible: Candidate links with insufficient evidence.
+        mismatched: Links whose column names match but whose values do not, with the reason.
+        named: Links specified with ``--link``.
+        apart: Tables that contain extra rows of the main table and are never joined.
+        parallel: Candidate links, mapped to the column that already references the same key.
+        denied: Candidate links that the user rejected.
+        unlinked: Columns that the user excluded from joins.
+        tenants: For each scoped key, the column within which it is unique.
     """
 
     certain: list[Link] = field(default_factory=list)
@@ -103,7 +107,7 @@ class Links:
         return Links(self.named).between(table, other)
 
     def columns(self) -> set[ColumnName]:
-        """All columns that are linked."""
+        """Returns all columns that are part of a confirmed link."""
         return {end for link in self.certain for end in (link.source, link.target)}
 
     def between(self, table: str, other: str) -> list[tuple[str, str]]:
@@ -349,12 +353,12 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links
         return
     by_name = {key.name: key for key in keys}
 
-    def matches(*more: str) -> float:
-        here = [as_key(table.columns[name]) for name in (*ours, *more)]
-        there = [as_key(other.columns[name]) for name in (*theirs, *more)]
-        if any(a.dtype != b.dtype for a, b in zip(here, there, strict=True)):
+    def match_rate(*more: str) -> float:
+        left = [as_key(table.columns[name]) for name in (*ours, *more)]
+        right = [as_key(other.columns[name]) for name in (*theirs, *more)]
+        if any(a.dtype != b.dtype for a, b in zip(left, right, strict=True)):
             return 0.0
-        return float((matching_rows(here, there) >= 0).mean())
+        return float((matching_rows(left, right) >= 0).mean())
 
     for name in (name for name in other.columns if name not in (*ours, *theirs)):
         source, target = by_name.get((table.name, name)), by_name.get((other.name, name))
@@ -363,7 +367,7 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links
         if count_groups(key_codes(other, [*theirs, name])) < other.rows:
             continue
         link = Link(source.name, target.name, is_likely=True)
-        if matches(name) > max(_MAJORITY, _NEARLY_ALL * matches()):
+        if match_rate(name) > max(_MAJORITY, _NEARLY_ALL * match_rate()):
             links.certain.append(link)
             links.possible = [each for each in links.possible if each != link]
             return
@@ -378,7 +382,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
             by_stem.setdefault(each, []).append(key)
     pairs = [pair for alike in by_stem.values() for pair in itertools.combinations(alike, 2)]
     bare = [key for key in keys if not stem(key.column.name)]
-    namesakes = [
+    same_name_pairs = [
         (a, b)
         for a, b in itertools.permutations(bare, 2)
         if a.column.name == b.column.name and b.is_unique
@@ -392,7 +396,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
         if is_named or target.stems & table_stems(target.table.name):
             _add_if_matching(source, target, links)
         else:
-            namesakes.append((source, target))
+            same_name_pairs.append((source, target))
     referring = {link.source for link in links.certain}
     for target in (key for key in keys if key.is_primary):
         stems = table_stems(target.table.name)
@@ -402,7 +406,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
             if source.table is not target.table and source.name not in referring:
                 _link_by_table_name(source, target, stems, links)
     connected = {link.tables for link in links.certain}
-    for source, target in namesakes:  # such as country, or size in two unrelated meanings
+    for source, target in same_name_pairs:  # such as country, or size in two unrelated meanings
         if source in bare and any(each.target == source.name for each in links.certain):
             continue  # product_id refers to it, so products.id is not the id of another table
         link = Link(source.name, target.name)
@@ -417,7 +421,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
 
 
 def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links: Links) -> None:
-    """Links ``country`` with ``countries.name``, ``home_team_id`` and ``cust_id`` with ids."""
+    """Links a column named after the target table, like ``country`` to ``countries.name``."""
     name = source.column.name
     if source.stems & target.stems or source.stems & table_stems(source.table.name):
         return
@@ -465,7 +469,7 @@ def _mismatch(source: _Key, target: _Key) -> str:
 
 
 def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -> None:
-    """Links columns whose names say nothing, such as ``buyer`` and ``people.id``."""
+    """Links columns by value overlap alone, such as ``buyer`` and ``people.id``."""
     referring = {link.source for link in links.certain}
     targets = [key for key in keys if key.is_primary and key.name not in referring]
     taken, connected = links.columns(), {link.tables for link in links.certain}
@@ -478,8 +482,8 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
             continue
         if Link(target.name, source.name) in links.certain:
             continue
-        share = source.share_in(target)
-        if share < (_MAJORITY if is_text else _NEARLY_ALL):
+        overlap = source.share_in(target)
+        if overlap < (_MAJORITY if is_text else _NEARLY_ALL):
             continue
         if target.is_distinctive and source.is_distinctive:
             links.certain.append(link)
@@ -487,11 +491,11 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
             # Row numbers of any two tables overlap, so only those of the same name may be meant.
             if source.column.name != target.column.name or link.tables in connected:
                 continue
-            is_same = len(source.values) == len(target.values) >= _MANY_VALUES and share == 1
+            is_same = len(source.values) == len(target.values) >= _MANY_VALUES and overlap == 1
             if is_same and not source.is_row_number and _is_one_table(source, target, predicted):
                 links.certain.append(link)  # one table in two files
             else:
-                possible.append((share - 1, link))
+                possible.append((overlap - 1, link))
         elif (source.column.values.null_count or target.is_serial) and source.spans(target):
             rank = source.is_named + target.share_in(source)
             possible.append((rank, replace(link, is_likely=True)))
@@ -521,7 +525,7 @@ def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
 
 
 def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> bool:
-    """Whether a link between two counters pairs rows that differ in a more credible key."""
+    """Checks whether a more reliable key contradicts a link between two counters."""
     ours, theirs = keys[link.source], keys[link.target]
     if not all(key.is_unique and key.column.dtype == "int" for key in (ours, theirs)):
         return False
@@ -545,7 +549,7 @@ def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> 
 
 
 def _credibility(a: _Key, b: _Key, links: Links) -> tuple[bool, ...]:
-    """Orders the links between two tables by how unlikely they are to be a coincidence."""
+    """Returns a sort key that is higher for links less likely to be coincidental."""
     stems = table_stems(a.table.name) | table_stems(b.table.name)
     return (
         (a.column.name, b.column.name) in links.named_between(a.table.name, b.table.name)
@@ -559,7 +563,7 @@ def _credibility(a: _Key, b: _Key, links: Links) -> tuple[bool, ...]:
 
 
 def _siblings(links: Sequence[Link], keys: dict[ColumnName, _Key]) -> Iterator[Link]:
-    """Links between columns that refer to the same key, whatever they are called."""
+    """Yields links between columns that reference the same key."""
     linked_pairs = {pair for link in links for pair in _both_ways(link)}
     for a, b in itertools.combinations(list(links), 2):
         is_new = a.source[0] != b.source[0] and (a.source, b.source) not in linked_pairs

@@ -1,4 +1,4 @@
-"""Turns columns into NumPy arrays, and measures how they group rows."""
+"""NumPy helpers for encoding columns and computing group statistics."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Mask = npt.NDArray[np.bool_]
 
 
 def is_number(column: Column) -> bool:
-    """Whether a column has integers or floats."""
+    """Checks whether a column is numeric."""
     return column.dtype in ("int", "float")
 
 
@@ -45,7 +45,7 @@ def take(column: Column, rows: Ints) -> Column:
 
 
 def group_codes(columns: Sequence[pa.Array]) -> Ints:
-    """Numbers the distinct combinations of values from 0; -1 for rows with a null."""
+    """Factorizes columns into zero-based group codes. Rows with a null are coded as -1."""
     codes = _codes(columns[0])
     for values in columns[1:]:
         next_codes = _codes(values)
@@ -66,23 +66,23 @@ def key_codes(table: Table, names: Sequence[str]) -> Ints:
 
 
 def count_groups(codes: Ints) -> int:
-    """The number of groups in the result of ``group_codes``."""
+    """Counts the groups in an array returned by ``group_codes``."""
     return int(codes.max(initial=-1)) + 1
 
 
 def combine_codes(*codes: Ints) -> Ints:
-    """Numbers the distinct combinations of codes from 0."""
+    """Combines several code arrays into one zero-based group code per row."""
     return group_codes([pa.array(each) for each in codes])
 
 
 def count_pairs(codes: Ints) -> int:
-    """The number of pairs of rows with the same code, which must not be negative."""
+    """Counts the pairs of rows that share a code. Codes must be non-negative."""
     counts = np.bincount(codes)
     return int((counts * (counts - 1) // 2).sum())
 
 
 def ranks_in_groups(codes: Ints) -> Ints:
-    """For each row, the number of earlier rows with the same code."""
+    """Returns each row's zero-based position within its group."""
     order = np.argsort(codes, kind="stable")
     ranks = np.empty_like(order)
     ranks[order] = np.arange(len(order)) - np.searchsorted(codes[order], codes[order])
@@ -90,7 +90,7 @@ def ranks_in_groups(codes: Ints) -> Ints:
 
 
 def is_unique(table: Table, names: Sequence[str]) -> bool:
-    """Whether no two rows have the same values in these columns; nulls do not count."""
+    """Checks whether the columns form a unique key, ignoring rows with nulls."""
     if len(names) == 1:
         return table.columns[names[0]].distinct == table.columns[names[0]].known
     codes = key_codes(table, names)
@@ -106,15 +106,15 @@ def shared_codes(left: Sequence[Column], right: Sequence[Column]) -> tuple[Ints,
 
 def matching_rows(left: Sequence[Column], right: Sequence[Column]) -> Ints:
     """Returns the index of a matching right row for each left row, or -1."""
-    ours, theirs = shared_codes(left, right)
-    rows = np.full(max(count_groups(ours), count_groups(theirs)) + 1, -1)
-    rows[theirs] = np.arange(len(theirs))
+    left_codes, right_codes = shared_codes(left, right)
+    rows = np.full(max(count_groups(left_codes), count_groups(right_codes)) + 1, -1)
+    rows[right_codes] = np.arange(len(right_codes))
     rows[-1] = -1  # the code of null keys
-    return np.asarray(rows[ours], dtype=np.int64)
+    return np.asarray(rows[left_codes], dtype=np.int64)
 
 
 def group_means(codes: Ints, values: Floats) -> Floats:
-    """The mean of each group's known values; NaN if it has none."""
+    """Returns each group's mean, ignoring NaN. The mean of an empty group is NaN."""
     is_valid = (codes >= 0) & ~np.isnan(values)
     size = count_groups(codes)
     counts = np.bincount(codes[is_valid], minlength=size)

@@ -41,10 +41,11 @@ _GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
 
 @dataclass(frozen=True, slots=True)
 class MemorizedGroups:
-    """Groups of rows that inflate a score: those with the same ``key``, or else adjacent rows.
+    """Row groups that a model can memorize, which inflates its test score.
 
-    The scores are shares of the outcome's variance that a small model explains. ``is_subject`` says
-    that the groups are clearly not categories that later requests would have again.
+    Rows are grouped by ``key``, or by adjacency if ``key`` is empty. Scores are the fraction of
+    label variance that a small model explains. ``is_subject`` is true if the groups are individuals
+    rather than categories that will recur in production.
     """
 
     key: tuple[str, ...]
@@ -64,12 +65,12 @@ def find_memorized(
 ) -> MemorizedGroups | None:
     """Finds the row groups that most inflate the planned split's score.
 
-    Groups are made of the ``candidates`` columns. Clear subjects come first.
+    Group keys are chosen from ``candidates``. Keys that clearly identify a subject are preferred.
     """
     rows = np.flatnonzero(~np.isnan(numbers(outcome.column)))
     if not by:
-        moments = numbers(table.columns[time])[rows]
-        rows = rows[np.argsort(moments)[: np.count_nonzero(~np.isnan(moments))]]
+        times = numbers(table.columns[time])[rows]
+        rows = rows[np.argsort(times)[: np.count_nonzero(~np.isnan(times))]]
     if len(rows) < _MIN_ROWS or not inputs:
         return None
     # Consecutive rows keep their groups, and a time split needs those on both sides of its start.
@@ -113,7 +114,7 @@ def find_memorized(
 
 
 def _codes(key: Sequence[Column]) -> Ints:
-    """Group numbers, where a row with an empty key is a group by itself."""
+    """Returns group codes, placing each row with a null key in its own group."""
     codes = group_codes([column.values for column in key])
     return np.where(codes < 0, count_groups(codes) + np.cumsum(codes < 0) - 1, codes)
 
@@ -145,7 +146,7 @@ def _keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
 
 
 def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
-    """Columns that only identify a subject together, such as age, height and town."""
+    """Yields columns that jointly identify a subject, such as age, height and town."""
     key = list(ranked[:1])
     best = _likeness(_codes(key), targets) if key else 1.0
     while best < _NEARLY_ALL and len(key) < min(len(ranked), _MAX_KEY_COLUMNS):
@@ -172,13 +173,13 @@ def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
 
 
 def _is_in_blocks(codes: Ints) -> bool:
-    """Whether most groups are one run of adjacent rows."""
+    """Checks whether most groups consist of contiguous rows."""
     splits = np.count_nonzero(np.diff(codes)) + 1 - count_groups(codes)
     return bool(splits < 0.3 * np.count_nonzero(np.bincount(codes) > 1))
 
 
 def _is_repeated(key: Sequence[Column], columns: Sequence[Column]) -> bool:
-    """Whether groups look like repeated measurements: in blocks, or one for each visit or day."""
+    """Checks whether groups look like repeated measurements, such as one row per visit."""
     codes = _codes(key)
     return _is_in_blocks(codes) or any(
         count_groups(_codes([*key, column])) >= _NEARLY_ALL * len(codes)
@@ -205,7 +206,11 @@ def _is_subject(
 
 @dataclass(frozen=True, slots=True)
 class _Trial:
-    """Rows to fit. ``planned`` has the groups of the planned split, ``is_newest`` its test rows."""
+    """Compares the planned split with a split that holds out whole groups.
+
+    ``planned`` contains the planned split's group codes. ``is_newest`` marks the test rows of a
+    time-based split, and is None for a random split.
+    """
 
     inputs: Sequence[Column]
     targets: Floats
@@ -246,7 +251,7 @@ class _Trial:
 
 
 def _errors(features: Floats, targets: Floats, folds: Ints, is_fitted: Mask) -> Floats:
-    """The squared error of each row, from a model that was fitted on the other folds."""
+    """Returns each row's out-of-fold squared error."""
     predictions = np.zeros_like(targets)
     for fold in np.unique(folds):
         is_held = folds == fold

@@ -27,7 +27,7 @@ _MAX_TYPES = 50
 def mixed_row_notes(
     tables: Sequence[Table], routes: Routes, unused: Collection[str], facts: Sequence[Facts]
 ) -> Iterator[str]:
-    """Warnings about the links that the project follows."""
+    """Yields warnings about polymorphic keys and stale rows in the project's joins."""
     by_name = {table.name: table for table in tables}
     looked_up = {each.table.name for each in facts}
     for before, name, join in routes.joins_in_use(unused):
@@ -57,7 +57,7 @@ def _polymorphic_notes(
             yield (
                 f"Check: {table.name}.{key} is linked to {other.name}.{other_key} "
                 f"whatever its {name} is "
-                f"({format_examples(types)}). If that says which table the id belongs to, "
+                f"({format_examples(types)}). If that column selects the referenced table, "
                 "unrelated rows "
                 f"are matched: clear {key} in the rows of the other types, and run init again."
             )
@@ -75,5 +75,5 @@ def _stale_row_notes(table: Table, keys: Sequence[str]) -> Iterator[str]:
             yield (
                 f"Check: all rows of {table.name} with the same {' and '.join(keys)} count, "
                 f"whatever their {name} is. If it marks old versions or deleted rows, remove those "
-                "that were no longer valid when predictions were due, and run init again."
+                "that were no longer valid at prediction time, and run init again."
             )

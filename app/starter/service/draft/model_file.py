@@ -1,4 +1,4 @@
-"""Writes the model.py of a drafted project."""
+"""Generates a drafted project's model.py."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ _FEW_ROWS = 5_000
 
 
 def model_file(choices: Choices, family: str, name: str, question: str) -> str:
-    """The source of the model ``family``, which predicts the column ``name``."""
+    """Generates the model.py code for a model family whose target is ``name``."""
     main, outcome = choices.main, choices.outcome
     spine = [f'table="lake.{main.name}"']
     spine += [f'time="{choices.time}"'] if choices.time else []
     spine += [f"label={_label(outcome)}"]
-    imports, moments = [], ""
+    imports, constants = [], ""
     if not choices.by:
-        moments = f"{_split_constants(choices)}\n\n"
+        constants = f"{_split_constants(choices)}\n\n"
         imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")
         gap = " - GAP" if choices.gap else ""
         periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
@@ -38,9 +38,9 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     else:
         by = [literal(column) for column in choices.by]
         columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
-        shares = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
-        seed = balanced_seed(main, choices.by, *((0.15, 0.2) if shares else (0.1, 0.1)))
-        split = f"RandomSplit(by={columns}{shares}{f', seed={seed}' if seed else ''})"
+        sizes = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
+        seed = balanced_seed(main, choices.by, *((0.15, 0.2) if sizes else (0.1, 0.1)))
+        split = f"RandomSplit(by={columns}{sizes}{f', seed={seed}' if seed else ''})"
     uses = {"col": outcome.happened is not None, "days": half_life_days(choices) > 0}
     if functions := [function for function, is_used in uses.items() if is_used]:
         imports.append(f"from tondo.features import {', '.join(functions)}")
@@ -58,7 +58,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     }
     lines = "".join(_argument(key, value) for key, value in arguments.items() if value)
     head = "\n".join([f'"""{question}"""\n', *imports])
-    return f"{head}\n\n{moments}{_comment(choices.assumptions)}MODEL = CanvasModel(\n{lines})\n"
+    return f"{head}\n\n{constants}{_comment(choices.assumptions)}MODEL = CanvasModel(\n{lines})\n"
 
 
 def _argument(name: str, value: str) -> str:
@@ -88,7 +88,7 @@ def _split_constants(choices: Choices) -> str:
     """Returns the source of the constants for the split's boundaries and gap."""
     periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
     try:
-        moments = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
+        bounds = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
     except OverflowError:
         raise BadInput(
             f"{choices.time} of {choices.main.name} has placeholders such as 0001-01-01 or "
@@ -97,7 +97,7 @@ def _split_constants(choices: Choices) -> str:
         ) from None
     lines = [
         f'{name.upper()} = datetime.fromisoformat("{at.isoformat()}")'
-        for name, at in moments.items()
+        for name, at in bounds.items()
     ]
     if choices.gap:
         count, unit = duration_parts(choices.gap)
