@@ -1,1 +1,1 @@
-"""The point-in-time join: features as of every row of a spine, computed on whole columns."""
+"""Vectorized point-in-time join of features onto a spine."""

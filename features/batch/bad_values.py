@@ -32,7 +32,7 @@ class BadValues:
                 self.nans[f"{view}:{name}"] += nans
 
     def update(self, *others: BadValues) -> None:
-        """Adds the counts of other rows or features."""
+        """Merges the counts from ``others`` into this instance."""
         for other in others:
             self.errors.update(other.errors)
             self.nans.update(other.nans)

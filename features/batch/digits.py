@@ -34,10 +34,10 @@ _SIGNIFICANT_DIGITS = 6
 
 @dataclass(frozen=True, slots=True)
 class ScaledIntegers:
-    """A column of integer multiples of ``2**exponent``: value = Σ parts · 2**(26 · (place + i)).
+    """A column of arbitrary-precision integers, scaled by ``2**exponent``.
 
-    ``parts`` are columns by i; ``place`` is by value, or None if it is 0 everywhere. The sum of a
-    part over the whole column fits into int64.
+    Each integer is Σ parts[i] · 2**(26 · (place + i)). ``place`` is each value's digit offset, or
+    None if all offsets are 0. Summing any one part cannot overflow int64.
     """
 
     parts: tuple[npt.NDArray[Any], ...]
@@ -130,7 +130,7 @@ def _split(values: Floats) -> tuple[Ints, Ints]:
 
 
 def _fill(parts: Sequence[npt.NDArray[np.int32]], values: Floats, low: int) -> Ints:
-    """Writes the three digits of each value as a multiple of ``2**low``; returns their places."""
+    """Fills ``parts`` with digits in units of ``2**low`` and returns the digit offsets."""
     mantissas, exponents = _split(values)
     place, offset = np.divmod(np.where(mantissas == 0, 0, exponents - low), BITS)
     lower = (mantissas & _MASK) << offset
@@ -167,14 +167,17 @@ def _square_digits(parts: Sequence[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.in
 
 @dataclass(frozen=True, slots=True)
 class SignedDigits:
-    """Integers as a sign and digits from 0 to 2**26 − 1, lowest first, as (digits, numbers)."""
+    """Big integers in sign-magnitude form, in base 2**26.
+
+    ``digits`` has shape (digits, numbers), with the least significant digit first.
+    """
 
     digits: Ints
     negative: Mask
 
 
 def resolve_carries(columns: Sequence[Ints]) -> SignedDigits:
-    """Resolves carries: turns sums of digits, of any sign and below 2**62, into sign and digits."""
+    """Normalizes signed digit sums (each below 2**62) to sign-magnitude form."""
     digits, carry = _propagate_carries(columns)
     negative = carry < 0
     if negative.any():

@@ -34,8 +34,8 @@ GroupAggregator = Callable[[Intervals, Ints], AggregateResult]
 class GroupRows:
     """One row per (query, group) pair that has events, sorted by query and then by group.
 
-    All arrays are by row: ``question``, from 0 to ``size`` − 1, ``group``, the number of events in
-    ``counts``, and the inner aggregation in ``values`` and ``failed``.
+    ``question`` is the query index, ``group`` the group code and ``counts`` the event count.
+    ``values`` and ``failed`` are the inner aggregation's result and error mask.
     """
 
     size: int
@@ -122,12 +122,12 @@ def aggregate_by_group(
     intervals: Intervals, groups: pa.Array, entities: Ints, inner: GroupAggregator, is_count: bool
 ) -> AggregateResult:
     """Returns a map from group to aggregate for each query, omitting null entries."""
-    codes, texts = text_codes(groups)
+    codes, labels = text_codes(groups)
     parts = expand(intervals, codes, entities, inner)
-    return _concat_results(_build_group_maps(part, texts, is_count) for part in parts)
+    return _concat_results(_build_group_maps(part, labels, is_count) for part in parts)
 
 
-def _build_group_maps(expanded: GroupRows, texts: pa.Array, is_count: bool) -> AggregateResult:
+def _build_group_maps(expanded: GroupRows, labels: pa.Array, is_count: bool) -> AggregateResult:
     assert expanded.values is not None
     errors = _exceeds_limit(expanded, MAX_GROUPS)
     if expanded.failed is not None:
@@ -135,22 +135,22 @@ def _build_group_maps(expanded: GroupRows, texts: pa.Array, is_count: bool) -> A
     is_valid = np.asarray(expanded.values.is_valid().to_numpy(zero_copy_only=False))
     items = expanded.values.filter(pa.array(is_valid))
     return _as_map(
-        expanded.question[is_valid], texts, expanded.group[is_valid], items, errors, is_count
+        expanded.question[is_valid], labels, expanded.group[is_valid], items, errors, is_count
     )
 
 
 def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts each value's occurrences. More than 1,000 distinct values is an error."""
-    codes, texts = text_codes(values)
+    codes, labels = text_codes(values)
     return _concat_results(
-        _histogram(part, texts) for part in expand(intervals, codes, entities, None)
+        _histogram(part, labels) for part in expand(intervals, codes, entities, None)
     )
 
 
-def _histogram(expanded: GroupRows, texts: pa.Array) -> AggregateResult:
+def _histogram(expanded: GroupRows, labels: pa.Array) -> AggregateResult:
     errors = _exceeds_limit(expanded, MAX_HISTOGRAM)
     return _as_map(
-        expanded.question, texts, expanded.group, pa.array(expanded.counts), errors, True
+        expanded.question, labels, expanded.group, pa.array(expanded.counts), errors, True
     )
 
 
@@ -198,11 +198,11 @@ def _exceeds_limit(expanded: GroupRows, bound: int) -> Mask:
 
 
 def _as_map(
-    query: Ints, texts: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
+    query: Ints, labels: pa.Array, group: Ints, items: pa.Array, errors: Mask, is_count: bool
 ) -> AggregateResult:
     """Builds one map per query. Errors are null, as are empty maps unless they hold counts."""
     is_valid = ~errors[query] if len(query) else np.zeros(0, dtype=bool)
-    query, keys = query[is_valid], texts.take(pa.array(group[is_valid]))
+    query, keys = query[is_valid], labels.take(pa.array(group[is_valid]))
     sizes = np.bincount(query, minlength=len(errors))
     offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
     is_null = errors if is_count else errors | (sizes == 0)

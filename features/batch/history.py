@@ -37,8 +37,8 @@ class EventTimings:
 class EventHistory:
     """The events of the queried entities, sorted by entity and then by time.
 
-    ``rows`` are their rows in the original block. ``joined`` is true for an event that only its
-    value can order against the one before. ``first`` is the first query that sees each event.
+    ``rows`` are indices into the original block. ``joined`` marks events that tie with the previous
+    event and must be ordered by value. ``first`` is the first query that sees each event.
     """
 
     rows: Ints
@@ -57,14 +57,14 @@ class EventHistory:
         """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
         rows = _sort_events(codes, moments.happened)
         codes, times = codes[rows], moments.happened[rows]
-        joined = _order_ties(rows, codes, times, moments)
+        is_tied = _order_ties(rows, codes, times, moments)
         bounds = bounds_of(codes, len(questions.bounds) - 1)
         seen = _events_before(questions, bounds, times, questions.times, after_equal=inclusive)
         # An event counts from the first query with more events before it than its number.
         first = count_up_to(seen, len(rows))
         if moments.entered is not moments.happened:
             _delay_late_events(first, codes, times, moments.entered[rows], questions, inclusive)
-        return cls(rows, codes, times, joined, first, questions, bounds)
+        return cls(rows, codes, times, is_tied, first, questions, bounds)
 
     def covering(self, window: int | None, hop: int | None) -> VisibleEvents:
         """Returns the events that at least one query sees. ``window`` and ``hop`` are in µs."""
@@ -113,7 +113,7 @@ class VisibleEvents:
 
     @cached_property
     def latest_rows(self) -> pa.Array:
-        """The row of ``latest``; null if there is none."""
+        """The row index of each query's latest visible event, or null if it has none."""
         latest = self.latest
         if not len(self.rows):
             return pa.nulls(len(latest), pa.int64())
@@ -128,41 +128,41 @@ def _sort_events(codes: Ints, times: Ints) -> Ints:
     return rows[argsort_by_code_and_time(codes[rows], times[rows])]
 
 
-def _order_ties(rows: Ints, codes: Ints, times: Ints, moments: EventTimings) -> Mask:
-    """Sorts, in place, events with equal times by their available time, then by their sequence.
+def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> Mask:
+    """Breaks event-time ties in place, by availability time and then by sequence.
 
     ``codes`` and ``times`` are in the order of ``rows``. Returns the remaining ties.
     """
-    joined = _equals_previous(codes) & _equals_previous(times)
-    keys: tuple[Ints | Mask, ...] = (moments.available,)
-    if moments.sequence is not None:
-        is_known = np.asarray(moments.sequence.is_valid().to_numpy(zero_copy_only=False))
-        keys = (numbers_or_ranks(moments.sequence), is_known, *keys)
-    if joined.any():
-        resort_runs(rows, joined, lambda some: [key[some] for key in keys])
+    is_tied = _equals_previous(codes) & _equals_previous(times)
+    keys: tuple[Ints | Mask, ...] = (timings.available,)
+    if timings.sequence is not None:
+        is_known = np.asarray(timings.sequence.is_valid().to_numpy(zero_copy_only=False))
+        keys = (numbers_or_ranks(timings.sequence), is_known, *keys)
+    if is_tied.any():
+        resort_runs(rows, is_tied, lambda some: [key[some] for key in keys])
         for key in keys:
-            joined &= _equals_previous(key[rows])
-    return joined
+            is_tied &= _equals_previous(key[rows])
+    return is_tied
 
 
 def _delay_late_events(
-    first: Ints, codes: Ints, times: Ints, entered: Ints, queries: SpineQueries, inclusive: bool
+    first: Ints, codes: Ints, times: Ints, visible_at: Ints, queries: SpineQueries, inclusive: bool
 ) -> None:
     """Updates ``first`` in place for events that become available after their event time."""
-    late = np.flatnonzero(entered > times)
+    late = np.flatnonzero(visible_at > times)
     if len(late):
         end = queries.bounds[codes[late] + 1]
         first[late] = search_ranges(
-            queries.times, first[late], end, entered[late], after_equal=not inclusive
+            queries.times, first[late], end, visible_at[late], after_equal=not inclusive
         )
 
 
 def _events_before(
-    queries: SpineQueries, bounds: Ints, times: Ints, moments: Ints, *, after_equal: bool = False
+    queries: SpineQueries, bounds: Ints, times: Ints, cutoffs: Ints, *, after_equal: bool = False
 ) -> Ints:
     """Counts the events before each query's time, including earlier entities' events."""
     low, high = bounds[queries.codes], bounds[queries.codes + 1]
-    return search_ranges(times, low, high, moments, after_equal=after_equal)
+    return search_ranges(times, low, high, cutoffs, after_equal=after_equal)
 
 
 def _equals_previous(numbers: Ints | Mask) -> Mask:

@@ -50,7 +50,7 @@ def join_in_memory(
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
     """Extracts the view's key columns from a spine, plus the time as ``AS_OF``.
 
-    Raises BadInput for a key or time of another type; types are never cast.
+    Raises BadInput if a key or time column has the wrong type. Columns are never cast.
     """
     types = dict(zip(view.key_columns, view.view.entity.types, strict=True))
     columns = {name: spine_column(spine, name, dtype) for name, dtype in types.items()}

@@ -1,4 +1,4 @@
-"""Computes the features of a view as of every row of a spine, in one vectorized pass."""
+"""Computes a view's point-in-time features for a spine in one vectorized pass."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tondo.features.language.expressions import Expr
 from tondo.features.values.dtypes import DType, to_arrow
 
 AS_OF = "__as_of"
-"""The column with the time for which stored features are computed."""
+"""Name of the column containing each row's as-of timestamp."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,12 +47,12 @@ def features_as_of(
 ) -> AsOf:
     """Computes a view's features for each spine row (key columns and ``AS_OF``), in order.
 
-    ``events`` has the plan's source columns. ``inclusive`` also counts events at exactly that time.
-    ``lag`` (µs) is how much later than ``AS_OF`` the row itself is. A row without a key or a time
-    gets nulls. A value that could not be computed is null, and marked in ``errors``.
+    Rows with a null key or timestamp get null features. Values that fail to compute are null and
+    flagged in ``errors``. With ``inclusive``, events at exactly the as-of time are included.
+    ``lag`` is the offset in µs from ``AS_OF`` to the row's own timestamp.
 
-    With ``known_from``, the times (µs) from which events are known, all events have to count:
-    well-formed, not late, each id once.
+    ``known_from`` gives each event's arrival time in µs. If it is passed, the caller must already
+    have removed malformed, late and duplicate events.
     """
     events = events.combine_chunks()  # once, because several steps read the same columns
     if known_from is None:
@@ -126,19 +126,19 @@ def _prepare_join(
         rows = np.flatnonzero(event_codes >= 0)
         events = events.take(pa.array(rows))
         event_codes, known_from = event_codes[rows], known_from[rows]
-    moments = _event_timings(source, events, known_from)
-    return queries, events, EventHistory.of(event_codes, moments, queries, inclusive=inclusive)
+    timings = _event_timings(source, events, known_from)
+    return queries, events, EventHistory.of(event_codes, timings, queries, inclusive=inclusive)
 
 
 def _event_timings(source: Source, events: pa.Table, known_from: Ints) -> EventTimings:
     sequence = None
     if source.sequence is not None:
         sequence = typed_columns(events, source, [source.sequence])[source.sequence]
-    happened = micros(events.column(source.event_time))
-    available = micros(events.column(source.available_at))
-    has_delays = (known_from > happened).any()
-    entered = np.maximum(happened, known_from) if has_delays else happened
-    return EventTimings(happened, available, entered, sequence)
+    event_times = micros(events.column(source.event_time))
+    available_at = micros(events.column(source.available_at))
+    has_delays = (known_from > event_times).any()
+    visible_at = np.maximum(event_times, known_from) if has_delays else event_times
+    return EventTimings(event_times, available_at, visible_at, sequence)
 
 
 def _compute_aggregations(

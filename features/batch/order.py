@@ -12,7 +12,7 @@ Mask = npt.NDArray[np.bool_]
 
 _KEY_BITS = 63
 _BLOCK = 1 << 18
-"""Rows to pack at a time: allocating arrays for all rows takes longer than filling them."""
+"""Rows to pack per batch. Batching avoids slow allocations of large temporary arrays."""
 
 
 def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
@@ -58,7 +58,7 @@ def run_starts(*columns: Ints) -> Ints:
 
 
 def _changes(*columns: Ints) -> Mask:
-    """Whether each row differs from the one before."""
+    """Returns a mask of the rows that differ from the previous row."""
     changes = np.zeros(len(columns[0]), dtype=bool)
     for column in columns:
         changes[1:] |= column[1:] != column[:-1]
@@ -66,7 +66,7 @@ def _changes(*columns: Ints) -> Mask:
 
 
 def _find_ties(packed: Ints, row_bits: int) -> Mask:
-    """Whether each row but the first has the same key as the one before."""
+    """Returns a mask of adjacent row pairs with equal keys."""
     joined = np.empty(len(packed) - 1, dtype=bool)
     for block in blocks(len(joined)):
         after = packed[block.start + 1 : block.stop + 1]

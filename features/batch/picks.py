@@ -1,4 +1,4 @@
-"""Aggregations that pick events: extremes, first and last, the k largest."""
+"""Selection aggregations: min, max, first, last and top-k."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResul
 
 
 def _flip_negative_bits(bits: Ints) -> Ints:
-    """Converts the bits of floats to int64 that compare like the floats, and back."""
+    """Maps float bit patterns to order-preserving int64 keys. It is its own inverse."""
     return bits ^ ((bits >> 63) & _SIGN)
 
 
@@ -85,7 +85,7 @@ def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
 
 
 def top(k: int, intervals: Intervals, values: pa.Array) -> AggregateResult:
-    """The ``k`` largest values, largest first, including duplicates; NaN is lowest."""
+    """Returns the top ``k`` values in descending order, with duplicates. NaN ranks lowest."""
     by_rank = np.argsort(value_ranks(values), kind="stable")
     ranks = np.empty(len(by_rank), dtype=np.int64)
     ranks[by_rank] = np.arange(len(by_rank))

@@ -57,11 +57,11 @@ def count_up_to(numbers: Ints, size: int) -> Ints:
 
 
 class SpineQueries:
-    """The rows of a spine that have a key and a time, sorted.
+    """The spine rows with a non-null key and timestamp, sorted by entity and time.
 
-    ``codes`` are the numbers of their entities, ``times`` UTC µs. ``bounds`` are the first query
-    of every entity, followed by the number of queries. The constructor takes all rows of the
-    spine; rows without an entity have the code −1.
+    ``codes`` are entity codes and ``times`` are UTC microseconds. ``bounds`` contains each entity's
+    start offset, followed by the query count. The constructor takes all spine rows, with code −1
+    for a null key.
     """
 
     def __init__(self, codes: Ints, times: Ints, valid: Mask, entities: int) -> None:

@@ -1,4 +1,4 @@
-"""The aggregations of one expression over one window; shared parts are computed once."""
+"""Aggregates one expression over one window, reusing intermediate results."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from tondo.features.language.aggregations import Aggregation
 class WindowSeries:
     """Aggregates one expression over one window for every query.
 
-    ``inputs`` is by row of the history's block. ``ttl`` is in µs; None if a window limits the age.
+    ``inputs`` is aligned with the rows of the event block. ``ttl`` is in µs, and is None for
+    windowed aggregations.
     """
 
     def __init__(
@@ -76,12 +77,12 @@ class WindowSeries:
 
     def _with_values(self, covered: VisibleEvents) -> EventValues:
         assert self._inputs.values is not None
-        valued = self._drop_nulls(covered)
-        signs = _select_signs(self._inputs.signs, valued)
-        return EventValues(valued, self._history, self._inputs.values, signs)
+        non_null = self._drop_nulls(covered)
+        signs = _select_signs(self._inputs.signs, non_null)
+        return EventValues(non_null, self._history, self._inputs.values, signs)
 
     def _drop_nulls(self, covered: VisibleEvents) -> VisibleEvents:
-        """The events that have a value."""
+        """Filters out events whose value is null."""
         values = self._inputs.values
         if values is None or not values.null_count:
             return covered
@@ -122,7 +123,7 @@ class WindowSeries:
 
 
 class EventValues:
-    """Events that have a value, with their values; ``signs`` are −1 if they cancel another."""
+    """Non-null event values. ``signs`` is −1 for retractions."""
 
     def __init__(
         self, covered: VisibleEvents, history: EventHistory, values: pa.Array, signs: Ints | None
@@ -135,7 +136,7 @@ class EventValues:
 
     @cached_property
     def column(self) -> pa.Array:
-        """The values by event, with 0.0 for −0.0."""
+        """Each event's value, with −0.0 normalized to 0.0."""
         values = self._by_row.take(pa.array(self._covered.rows))
         return pc.add(values, 0.0) if pa.types.is_floating(values.type) else values
 
@@ -163,7 +164,7 @@ class EventValues:
 
     @cached_property
     def _sorted_events(self) -> VisibleEvents:
-        """The events from first to last; ties are sorted by value."""
+        """The events in chronological order, with ties broken by value."""
         tied = self._find_ties()
         if not tied.any():
             return self._covered

@@ -1,9 +1,8 @@
-"""Aggregates a block of events by column, and adds the result to the tiles of its entities.
+"""Vectorized aggregation of an event block into per-entity tiles.
 
-Once the events are sorted by entity and time, those of a tile are adjacent and are aggregated
-together. Algebras are associative and their partials canonical, so the bytes are the same as if
-events were added one by one. Aggregations without a form for columns do add them one by one, but to
-the small tiles of the block, not to the entity's whole state.
+Sorting by entity and time makes each tile's events contiguous. Merging is associative and partials
+are canonical, so the result is byte-identical to adding events one by one. Aggregations that are
+not vectorized run row by row, but only on the block's own small tiles.
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ class EventRuns:
         return np.append(self.starts[1:], len(self.rows))
 
     def numbers(self) -> npt.NDArray[Any]:
-        """The values in the order of the runs, with times in µs and 0.0 for −0.0."""
+        """Returns the values in run order, with timestamps in µs and −0.0 normalized."""
         assert self.values is not None, "only counts have no values"
         values = self.values.take(pa.array(self.rows))  # nulls would turn all into floats
         values = values.cast(pa.int64()) if self.slot.dtype == "time" else values
@@ -78,7 +77,7 @@ class EventRuns:
         return numbers + 0.0 if self.slot.dtype == "float" else numbers
 
     def sums(self, numbers: npt.NDArray[Any]) -> list[Any]:
-        """The sum of numbers over each run."""
+        """Sums ``numbers`` within each run."""
         totals: list[Any] = np.add.reduceat(numbers, self.starts).tolist()
         return totals
 
@@ -89,16 +88,21 @@ def _counts(runs: EventRuns) -> list[Partial]:
 
 
 def _int_sums(runs: EventRuns) -> list[Partial]:
-    whole = scale_integers(runs.numbers().astype(np.int64))
-    return list(zip(_counts(runs), _totals(runs, whole), strict=True))
+    integers = scale_integers(runs.numbers().astype(np.int64))
+    return list(zip(_counts(runs), _totals(runs, integers), strict=True))
 
 
 def _float_sums(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
     finite = np.isfinite(numbers)
-    whole = scale_floats(np.where(finite, numbers, 0.0))
+    integers = scale_floats(np.where(finite, numbers, 0.0))
     return list(
-        zip(_counts(runs), _scaled_sums(runs, whole), _specials(runs, numbers, finite), strict=True)
+        zip(
+            _counts(runs),
+            _scaled_sums(runs, integers),
+            _specials(runs, numbers, finite),
+            strict=True,
+        )
     )
 
 
@@ -106,11 +110,11 @@ def _variances(runs: EventRuns) -> list[Partial]:
     numbers = runs.numbers()
     if runs.slot.dtype == "float":
         finite = np.isfinite(numbers)
-        whole = scale_floats(np.where(finite, numbers, 0.0))
+        integers = scale_floats(np.where(finite, numbers, 0.0))
     else:
         finite = np.ones(len(numbers), dtype=bool)
-        whole = scale_integers(numbers.astype(np.int64))
-    sums, squares = _scaled_sums(runs, whole), _scaled_sums(runs, square_exactly(whole))
+        integers = scale_integers(numbers.astype(np.int64))
+    sums, squares = _scaled_sums(runs, integers), _scaled_sums(runs, square_exactly(integers))
     specials = _specials(runs, numbers, finite)
     return list(zip(_counts(runs), sums, squares, specials, strict=True))
 
@@ -131,7 +135,7 @@ def _extremes(runs: EventRuns) -> list[Partial]:
 
 
 def _ends(runs: EventRuns) -> list[Partial]:
-    """Merges only events that, by their time, can be among the first or last k."""
+    """Computes first/last partials, merging only events that could be among the k."""
     k, times = runs.slot.spec.k or 1, runs.times
     sizes = runs.ends - runs.starts
     if runs.slot.spec.kind == "last":
@@ -168,9 +172,9 @@ def _python_values(runs: EventRuns, rows: Ints) -> list[Any]:
     return to_plain_list(runs.values.take(pa.array(rows)), runs.slot.dtype)
 
 
-def _totals(runs: EventRuns, whole: ScaledIntegers) -> list[int]:
+def _totals(runs: EventRuns, integers: ScaledIntegers) -> list[int]:
     """Returns each run's sum as an arbitrary-precision integer."""
-    lowest, *higher = (runs.sums(digit) for digit in whole.digits())
+    lowest, *higher = (runs.sums(digit) for digit in integers.digits())
     totals: list[int] = lowest
     for place, digits in enumerate(higher, 1):
         shift = BITS * place
@@ -178,9 +182,9 @@ def _totals(runs: EventRuns, whole: ScaledIntegers) -> list[int]:
     return totals
 
 
-def _scaled_sums(runs: EventRuns, whole: ScaledIntegers) -> list[ScaledInt]:
-    exponent = whole.exponent
-    return [normalize(total, exponent) for total in _totals(runs, whole)]
+def _scaled_sums(runs: EventRuns, integers: ScaledIntegers) -> list[ScaledInt]:
+    exponent = integers.exponent
+    return [normalize(total, exponent) for total in _totals(runs, integers)]
 
 
 def _specials(runs: EventRuns, numbers: npt.NDArray[Any], finite: Mask) -> list[NonFiniteCounts]:
@@ -208,10 +212,11 @@ TileUpdate = tuple[int, int, Partial]
 
 @dataclass(frozen=True, slots=True)
 class TileUpdates:
-    """A block's entities, their newest available_at (µs), and tile updates per aggregation.
+    """The changes that one event block makes to entity states.
 
-    ``waiting`` are events whose event time is after their available_at. They are in no tile yet,
-    and not in the other fields.
+    ``newest`` is each entity's latest available_at (µs), and ``by_slot`` lists the updates per
+    aggregation. ``waiting`` contains future-dated events (event time after available_at), which the
+    other fields exclude.
     """
 
     keys: list[bytes]
@@ -225,13 +230,13 @@ class TileUpdates:
         return {*self.keys, *(row.key for row in self.waiting)}
 
     def add_to(self, states: Mapping[bytes, EntityState]) -> None:
-        """Adds the block to the states; there must be one for every entity in ``touched``."""
+        """Applies the updates. ``states`` must contain every key in ``touched``."""
         block_states = [states[key] for key in self.keys]
         for state, newest in zip(block_states, self.newest, strict=True):
             state.newest = max(state.newest, newest)
-        for number, shares in enumerate(self.by_slot):
-            for entity, hop, tile in shares:
-                block_states[entity].merge(number, hop, tile)
+        for slot_index, updates in enumerate(self.by_slot):
+            for entity, hop, tile in updates:
+                block_states[entity].merge(slot_index, hop, tile)
         for row in self.waiting:
             states[row.key].add(row)
 
@@ -245,22 +250,24 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
     columns = typed_columns(events, algebra.source, algebra.columns)
     times = micros(columns[algebra.source.event_time])
     available = micros(columns[algebra.source.available_at])
-    ahead = times > available
-    waiting = list(algebra.rows(events.filter(pa.array(ahead)))) if ahead.any() else []
+    is_future = times > available
+    future_events = (
+        list(algebra.rows(events.filter(pa.array(is_future)))) if is_future.any() else []
+    )
     parts = [columns[key] for key in algebra.view.entity.keys]
-    rows, entities, keys = _group_by_entity(parts, times, ~ahead)
+    rows, entities, keys = _group_by_entity(parts, times, ~is_future)
     if not len(rows):
-        return TileUpdates([], [], [[] for _ in algebra.slots], waiting)
+        return TileUpdates([], [], [[] for _ in algebra.slots], future_events)
     block = _Block(algebra.source, columns, times, rows, entities)
     newest = np.maximum.reduceat(available[rows], run_starts(entities)).tolist()
     return TileUpdates(
-        keys, newest, [block.shares(slot, settled) for slot in algebra.slots], waiting
+        keys, newest, [block.shares(slot, settled) for slot in algebra.slots], future_events
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _Block:
-    """Events as columns, and their rows by entity and time."""
+    """Event columns, with row indices sorted by entity and time."""
 
     source: Source
     columns: dict[str, pa.Array]
@@ -324,8 +331,8 @@ def _group_by_entity(
         return rows, rows, []
     rows = rows[argsort_by_code_and_time(codes[rows], times[rows])]
     starts = run_starts(codes[rows])
-    firsts = pa.array(rows[starts])
-    parts = [to_plain_list(column.take(firsts), "") for column in columns]
+    first_rows = pa.array(rows[starts])
+    parts = [to_plain_list(column.take(first_rows), "") for column in columns]
     keys = [key_bytes(key) or b"" for key in zip(*parts, strict=True)]
     sizes = np.diff(starts, append=len(rows))
     return rows, np.repeat(np.arange(len(starts)), sizes), keys

@@ -1,4 +1,4 @@
-"""Exact counts, sums, means and variances as of every query, rounded once."""
+"""Point-in-time counts, sums, means and variances, computed exactly and rounded once."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _count(intervals: Intervals, signs: Ints | None) -> Ints:
 
 
 class Sums:
-    """Sums, means and variances of numbers without nulls; shared parts are computed once.
+    """Computes sums, means and variances of non-null numbers, caching shared results.
 
     Booleans count as 1 and 0. ``signs`` are −1 for values to subtract.
     """
@@ -68,7 +68,7 @@ class Sums:
         return _to_int64(self._totals, self._counts == 0)
 
     def mean(self) -> AggregateResult:
-        """Returns the mean per query, or null without values."""
+        """Returns the mean per query, or null if the query has no values."""
         return AggregateResult(
             pa.array(self._float_sums((np.maximum(self._counts, 1),)), mask=self._counts == 0)
         )
@@ -86,8 +86,8 @@ class Sums:
 
         variances = map_blocks(len(counts), block_variance)
         if not self._finite.all():
-            special = covering.count(self._intervals.chosen(~self._finite)) > 0
-            variances = np.where(special, math.nan, variances)
+            has_non_finite = covering.count(self._intervals.chosen(~self._finite)) > 0
+            variances = np.where(has_non_finite, math.nan, variances)
         return AggregateResult(pa.array(variances, mask=self._counts < 2))
 
     def stddev(self) -> AggregateResult:
@@ -128,7 +128,7 @@ class Sums:
 
     def _with_specials(self, sums: Floats) -> Floats:
         signs = self._signs
-        nan, plus, minus = (
+        has_nan, has_pos_inf, has_neg_inf = (
             _count(self._intervals.chosen(mask), None if signs is None else signs[mask]) > 0
             for mask in (
                 np.isnan(self._numbers),
@@ -136,8 +136,8 @@ class Sums:
                 np.isneginf(self._numbers),
             )
         )
-        sums = np.where(plus, math.inf, np.where(minus, -math.inf, sums))
-        return np.where(nan | (plus & minus), math.nan, sums)
+        sums = np.where(has_pos_inf, math.inf, np.where(has_neg_inf, -math.inf, sums))
+        return np.where(has_nan | (has_pos_inf & has_neg_inf), math.nan, sums)
 
 
 def _totals(intervals: Intervals, whole: ScaledIntegers, signs: Ints | None = None) -> list[Ints]:
@@ -167,7 +167,7 @@ def _slice_columns(columns: Sequence[Ints], block: slice) -> list[Ints]:
 
 
 def _spread(counts: Ints, totals: Sequence[Ints], squares: Sequence[Ints]) -> list[Ints]:
-    """The digits of n·Σx² − (Σx)², with unresolved carries."""
+    """Returns the digits of n·Σx² − (Σx)², before carry propagation."""
     total, square = resolve_carries(totals).digits, resolve_carries(squares).digits
     size = max(len(square), 2 * len(total) - 1)
     spread = [np.zeros_like(counts) for _ in range(size)]

@@ -66,7 +66,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     row = read_row("row", row, {*view.request, *reads})
     for name in (*view.request, *sorted(reads)):
         if name not in row:
-            raise BadInput(f"{view.name} reads {name!r}, which the row lacks", "Use None for null.")
+            raise BadInput(f"{view.name} requires {name!r} in the row", "Use None for null.")
     row |= {name: from_timedelta(row[name]) for name in reads if isinstance(row[name], timedelta)}
     schema = dict(view.request)
     schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
@@ -107,16 +107,16 @@ def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
 
 
 def _parse_as_of(at: Any) -> int:
-    moment: int | None = _coerce_value("at", python_value(at), "time")
-    if moment is None:
+    timestamp: int | None = _coerce_value("at", python_value(at), "time")
+    if timestamp is None:
         raise BadInput(f"at: {at!r} is not a time", "Use a datetime with a time zone.")
     earliest, latest = PLAUSIBLE_TIMES
-    if isinstance(at, int) and moment % SECOND and earliest < moment * SECOND < latest:
+    if isinstance(at, int) and timestamp % SECOND and earliest < timestamp * SECOND < latest:
         raise BadInput(
             f"at: {at} looks like seconds, but a number is read as microseconds since 1970",
             "Use a datetime with a time zone.",
         )
-    return moment
+    return timestamp
 
 
 def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
@@ -146,13 +146,13 @@ def _parse_time(field: str, value: str | date, format: Format) -> int | None:
     try:
         times = cast_column(Column("rows", field, format=format), pa.array([value]), "time")
     except BadColumn:
-        why = (
-            "is not time, or has no time zone"
+        reason = (
+            "is not a valid timestamp, or has no time zone"
             if isinstance(value, str)
             else "is naive: it has no time zone"
         )
         hint = "Use a datetime with a time zone, such as tzinfo=UTC."
-        raise BadInput(f"{field}: {value!r} {why}", hint) from None
+        raise BadInput(f"{field}: {value!r} {reason}", hint) from None
     micros: int | None = times[0].value
     return micros
 
@@ -181,7 +181,7 @@ def events_table(
     types, time_column = types or source.columns, source.event_time
     for row in rows:
         if not isinstance(row, Mapping):
-            raise BadInput(f"{row!r} is not a row", "Write each row as {'column': value}.")
+            raise BadInput(f"{row!r} is not a row", "Pass each row as {'column': value}.")
         for name in row:
             if name not in types:
                 raise BadInput(
@@ -205,7 +205,7 @@ def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tupl
         parts = key if isinstance(key, (tuple, list)) else (key,)
         if len(parts) != len(view.entity.keys):
             raise BadInput(
-                f"{key!r} is not a key of {view.entity.name!r}",
+                f"{key!r} is not a valid key for entity {view.entity.name!r}",
                 f"Pass a value for each of {', '.join(view.entity.keys)}.",
             )
         pairs = zip(view.entity.keys, parts, view.entity.types, strict=True)
@@ -215,7 +215,7 @@ def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tupl
         tuple(_coerce_value(n, row.get(n), dtype) for n, dtype in types.items()) for row in rows
     }
     if len(keys) != 1:
-        raise BadInput(f"the rows belong to {len(keys)} entities", "Choose one with key='…'.")
+        raise BadInput(f"the rows belong to {len(keys)} entities", "Select an entity with key='…'.")
     return keys.pop()
 
 

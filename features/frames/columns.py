@@ -1,7 +1,7 @@
-"""Converts an in-memory column to Arrow without changing the meaning of any value.
+"""Losslessly converts in-memory columns to Arrow.
 
-Arrow's own inference is only trusted with values of one kind. Given a mixture, it takes local times
-for UTC, cuts times down to dates, and reads numbers as times.
+Arrow's type inference is used only for homogeneous values. On mixed values it treats naive
+timestamps as UTC, truncates timestamps to dates, and interprets numbers as timestamps.
 """
 
 from __future__ import annotations
@@ -42,12 +42,15 @@ _short_repr.maxstring = _short_repr.maxother = 80
 
 @dataclass(frozen=True, slots=True)
 class FrameColumn:
-    """A column of rows in memory, as two Arrow arrays.
+    """An in-memory column converted to Arrow.
 
-    ``values`` are returned to the caller, and ``stored`` are the same in a type that Parquet has.
-    If Arrow has no type for the values, both are text and ``is_text_copy`` is set. ``problem`` is
-    then the error to raise if features read the column. ``pandas_type`` names a nullable dtype.
-    ``was_view`` says that the library holds the text as Arrow's ``string_view``.
+    Attributes:
+        values: The array to return to the caller.
+        stored: The values in a Parquet-compatible type.
+        is_text_copy: Whether the values were stringified because no Arrow type fits.
+        problem: The error to raise if a feature reads this column.
+        pandas_type: The name of the original nullable pandas dtype, if any.
+        was_view: Whether the original column used Arrow's ``string_view``.
     """
 
     name: str
@@ -91,7 +94,7 @@ def _array_of(series: Any) -> Any:
 
 
 def _nullable_type(dtype: Any) -> str:
-    """The name of a dtype such as Int64, if pandas can restore it from that name and from Arrow."""
+    """Returns the name of a dtype such as Int64, or "" if it cannot round-trip via Arrow."""
     with suppress(*CONVERSION_ERRORS):
         if hasattr(dtype, "__from_arrow__") and dtype.construct_from_string(str(dtype)) == dtype:
             return str(dtype)
@@ -138,7 +141,7 @@ def _from_arrow(name: str, values: Any) -> FrameColumn:
             pq.write_table(pa.table({name: stored[:1]}), pa.BufferOutputStream())
     except CONVERSION_ERRORS:
         what = f"column {name!r} has the type {values.type}, which features cannot read"
-        problem = BadInput(what, "Convert it to numbers, text or times.")
+        problem = BadInput(what, "Convert the column to a numeric, string or timestamp type.")
         return FrameColumn(name, values, _to_strings(values.to_pylist()), problem=problem)
     return FrameColumn(name, values, stored, was_view=was_view)
 
@@ -213,7 +216,7 @@ def _kinds(values: Sequence[Any]) -> set[str]:
 
 
 def _array(values: Sequence[Any], kinds: set[str]) -> pa.Array | None:
-    """The values as an array of one type, or None if no type holds all of them."""
+    """Converts values to an Arrow array, or returns None if they have no common type."""
     for convert in _conversions(kinds):
         with suppress(*CONVERSION_ERRORS):
             return convert(values)
@@ -264,7 +267,7 @@ def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
     value = values[bad - 1]
     prefix = f"column {name!r}, row {bad}: {_short_repr.repr(value)}"
     if _array([value], _kinds([value])) is None:
-        hint = "Use valid text, times, or numbers of at most 64 bits."
+        hint = "Use valid Unicode strings, timestamps, or numbers of at most 64 bits."
         return BadInput(f"{prefix} is not a value that features can read", hint)
     first = next(each for each in values if each is not None and not is_nan(each))
     return BadInput(

@@ -59,7 +59,7 @@ def write_frame(frame: Frame, folder: Path) -> Path:
 def with_views(column: FrameColumn) -> FrameColumn:
     """Restores ``string_view`` storage if the column originally used it.
 
-    Ingestion recognizes rows by the bytes of their file, which earlier releases wrote this way.
+    Ingestion deduplicates by file content, so the bytes must match what earlier releases wrote.
     """
     if column.was_view:
         with suppress(pa.ArrowNotImplementedError):  # older versions of Arrow cannot write views
@@ -125,7 +125,7 @@ def _take_rows(column: FrameColumn, positions: pa.ChunkedArray | None) -> FrameC
 
 
 def _pandas_metadata(columns: list[FrameColumn]) -> dict[bytes, bytes] | None:
-    """Tells ``to_pandas`` the nullable dtypes, in the format that pandas documents."""
+    """Builds the schema metadata that lets ``to_pandas`` restore nullable dtypes."""
     entries = [
         {
             "name": column.name,

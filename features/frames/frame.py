@@ -1,4 +1,4 @@
-"""Reads rows in memory as Arrow columns, whichever library or container holds them."""
+"""Converts data frames and Python containers to Arrow columns."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from tondo.features.reading.names import duplicate_names, is_index
 from tondo.features.system.boundary import is_from_user_code, summary_of
 
 _TABLE_HINT = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
-_ROW_HINT = "Write each row as {'column': value}."
+_ROW_HINT = "Pass each row as {'column': value}."
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """Rows in memory, by column. The named levels of a pandas index count as columns."""
+    """An in-memory columnar table. Named pandas index levels are included as columns."""
 
     columns: Sequence[FrameColumn]
     rows: int
 
 
 def read_frame(rows: Any) -> Frame:
-    """Reads a table of any library, a mapping of columns, an iterable of rows, or a single row.
+    """Converts a table, a mapping of columns, an iterable of rows or one row to a Frame.
 
-    Raises BadInput for anything else, and for two columns with one name.
+    Raises BadInput for unsupported input or duplicate column names.
     """
     if isinstance(rows, Frame):
         return rows
@@ -62,7 +62,7 @@ def read_frame(rows: Any) -> Frame:
 
 
 def is_table(rows: Any) -> bool:
-    """Whether the rows are a table of some library, rather than Python's lists or dictionaries."""
+    """Checks whether ``rows`` is a data frame, Arrow table or structured array."""
     if isinstance(rows, Mapping | Sequence):
         return False
     return (
@@ -123,7 +123,7 @@ def _is_arrow(rows: Any) -> bool:
 
 
 def _evaluate(rows: Any, evaluate: Any) -> Any:
-    """Runs a query or reads a stream of another library, which may fail in any way."""
+    """Materializes a lazy query or stream, wrapping library errors in BadInput."""
     try:
         return evaluate()
     except Exception as error:
@@ -143,7 +143,7 @@ def _name_of(label: Any) -> str:
 def _from_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
     names = [_name_of(label) for label, _ in columns]
     for duplicate in sorted(duplicate_names(names)):
-        raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop one of them.")
+        raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop the duplicate.")
     pairs = zip(names, columns, strict=True)
     return Frame([read_column(name, values) for name, (_, values) in pairs], rows)
 
@@ -154,10 +154,12 @@ def _from_pandas(frame: Any) -> Frame:
     for label, values in zip(index.names, levels, strict=True):
         if label is None:
             continue
-        namesakes = [column for name, column in columns if _name_of(name) == _name_of(label)]
-        if not namesakes:
+        same_name_columns = [
+            column for name, column in columns if _name_of(name) == _name_of(label)
+        ]
+        if not same_name_columns:
             columns.append((label, values))
-        elif not _is_same(namesakes[0], values):
+        elif not _is_same(same_name_columns[0], values):
             raise BadInput(
                 f"the index {_name_of(label)!r} differs from the column of that name",
                 "Keep the column with reset_index(drop=True), or rename the index.",
@@ -166,7 +168,7 @@ def _from_pandas(frame: Any) -> Frame:
 
 
 def _is_same(column: Any, level: Any) -> bool:
-    """Whether a column and a level of the index have equal values, whatever their types."""
+    """Checks whether a column and an index level have equal values, ignoring dtypes."""
     a, b = (
         [None if is_nan(value) else python_value(value) for value in values.tolist()]
         for values in (column, level)
@@ -201,7 +203,7 @@ def _align_series(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
 
 
 def _is_pandas_row(series: Any) -> bool:
-    """Whether a series is a row such as ``frame.iloc[0]``, whose labels are names of columns."""
+    """Checks whether a series represents a row, such as ``frame.iloc[0]``."""
     labels = series.index
     is_column = labels.name is not None and isinstance(series.name, str)
     return not is_column and labels.nlevels == 1 and any(isinstance(n, str) for n in labels)
@@ -209,19 +211,19 @@ def _is_pandas_row(series: Any) -> bool:
 
 def _pandas_row(series: Any) -> dict[Any, Any]:
     for duplicate in sorted(duplicate_names(map(_name_of, series.index))):
-        raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop one of them.")
+        raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop the duplicate.")
     return {name: None if is_nan(value) else value for name, value in series.items()}
 
 
 def _from_mapping(columns: Mapping[Any, Any]) -> Frame:
     """Reads a mapping as columns, or as a single row if none of its values is a collection."""
-    single = [name for name, values in columns.items() if not _is_collection(values)]
-    if columns and len(single) == len(columns):
+    scalar_names = [name for name, values in columns.items() if not _is_collection(values)]
+    if columns and len(scalar_names) == len(columns):
         return _from_rows([columns])
-    if single:
+    if scalar_names:
         raise BadInput(
-            f"{single[0]!r} is a single value, but other columns are lists",
-            "Pass a list of values for each column. For one row, write [{'column': value}].",
+            f"{scalar_names[0]!r} is a single value, but other columns are lists",
+            "Pass a list of values for each column. For one row, pass [{'column': value}].",
         )
     if columns and all(isinstance(values, Mapping) for values in columns.values()):
         # As from DataFrame.to_dict(): each column maps the labels of the rows to its values.

@@ -31,7 +31,7 @@ _KINDS: tuple[tuple[Any, str], ...] = (
 
 
 def is_from(library: str, value: Any, *classes: str) -> bool:
-    """Whether the value is an instance of one of the library's classes with these names."""
+    """Like ``isinstance``, but matches by class name to avoid importing the library."""
     return any(
         base.__name__ in classes and base.__module__.partition(".")[0] == library
         for base in type(value).__mro__
@@ -66,14 +66,14 @@ def is_nan(value: Any) -> bool:
 
 
 def kind_of_value(value: Any) -> str:
-    """The kind of a Python value, such as ``int`` or ``local time``; ``object`` for any other."""
+    """Classifies a value as ``int``, ``local time`` and so on, defaulting to ``object``."""
     if isinstance(value, datetime):
         return "local time" if value.utcoffset() is None else "time"
     return next((kind for classes, kind in _KINDS if isinstance(value, classes)), "object")
 
 
 def text_of(value: Any) -> str | None:
-    """The value as valid Unicode text, with times in ISO 8601. None stays None."""
+    """Converts a value to a valid string, using ISO 8601 for dates. Preserves None."""
     if value is None:
         return None
     text = value.isoformat() if isinstance(value, date) else str(value)

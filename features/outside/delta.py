@@ -41,8 +41,8 @@ class DeltaEvents(ExternalTable):
         """Returns the version that was current at the given time."""
         table = self._table(None)
         with wrap_driver_errors(self.address, _HINT, DeltaError):
-            first = min(commit["timestamp"] for commit in table.history())
-            if moment < first * 1_000:
+            first_commit_ms = min(commit["timestamp"] for commit in table.history())
+            if moment < first_commit_ms * 1_000:
                 raise NotFound(f"{self.address} has no version from that time", "Use a later time.")
             table.load_as_version(datetime.fromtimestamp(moment / 1e6, UTC))
         return table.version()
@@ -50,13 +50,13 @@ class DeltaEvents(ExternalTable):
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Yields a version's rows, pruning files by partition and statistics."""
         table = self._table(snapshot)
-        shape = ExternalSchema.of(self.source, pa.schema(table.schema()))
-        query = select(shape.needed(types), "t", shape.bounds(where))
+        schema = ExternalSchema.of(self.source, pa.schema(table.schema()))
+        query = select(schema.needed(types), "t", schema.bounds(where))
         with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
             batches = QueryBuilder().register("t", table).execute(query)
             try:
                 for batch in pa.RecordBatchReader.from_stream(batches):
-                    yield shape.typed(batch, types, self._remarks)
+                    yield schema.typed(batch, types, self._remarks)
             except pa.ArrowInvalid as error:
                 if "not found" in str(error):  # the log entry exists, but its data files are gone
                     raise self._gone(snapshot) from error
@@ -67,16 +67,16 @@ class DeltaEvents(ExternalTable):
     ) -> NullCounts:
         """Counts the nulls in the given columns with Delta's query engine."""
         table = self._table(snapshot)
-        shape = ExternalSchema.of(self.source, pa.schema(table.schema()))
-        if not shape.keeps_nulls(columns):
+        schema = ExternalSchema.of(self.source, pa.schema(table.schema()))
+        if not schema.keeps_nulls(columns):
             return super().null_counts(snapshot, columns)
         with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
-            result = QueryBuilder().register("t", table).execute(count_query(shape, columns, "t"))
+            result = QueryBuilder().register("t", table).execute(count_query(schema, columns, "t"))
             return read_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
 
     def _table(self, version: int | None) -> DeltaTable:
-        is_plain = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")
-        options = {"allow_http": "true"} if is_plain else None
+        is_http = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")
+        options = {"allow_http": "true"} if is_http else None
         with wrap_driver_errors(self.address, _HINT, DeltaError):
             try:
                 return DeltaTable(self.address, version, options)

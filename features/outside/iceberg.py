@@ -51,7 +51,7 @@ class IcebergEvents(ExternalTable):
         if later and _has_expired_between(table, snapshot, table.snapshot_by_id(later[0])):
             raise NotFound(
                 f"{self.address} no longer has its snapshots from that time",
-                "Table maintenance has expired them. Use a later time.",
+                "The snapshots have expired. Specify a later timestamp.",
             )
         return 0 if snapshot is None else snapshot.snapshot_id
 
@@ -107,7 +107,7 @@ class IcebergEvents(ExternalTable):
 
 
 def _has_expired_between(table: Table, earlier: Snapshot | None, later: Snapshot | None) -> bool:
-    """Whether snapshots are missing between two neighbors in the table's history."""
+    """Checks whether any snapshot expired between two consecutive history entries."""
     if later is None:
         return True
     if later.parent_snapshot_id is not None:
@@ -122,7 +122,7 @@ def _fields(table: Table, snapshot: int) -> list[NestedField]:
     state = table.snapshot_by_id(snapshot)
     if snapshot and state is None:
         what = f"{table.name()[-1]} no longer has snapshot {snapshot}"
-        raise NotFound(what, "Table maintenance has expired it. Use a newer snapshot.")
+        raise NotFound(what, "The snapshot has expired. Use a newer snapshot.")
     current = table.schema()
     former = current if state is None else table.schemas().get(state.schema_id, current)
     return list({field.name: field for field in (*former.fields, *current.fields)}.values())

@@ -40,7 +40,7 @@ _HINT = "Check the address and the credentials in the environment."
 
 
 class ParquetEvents(ExternalTable):
-    """A folder of Parquet files, each read as if it were ingested."""
+    """A folder of Parquet files, read with the same conversions as ingestion."""
 
     def schema(self) -> pa.Schema:
         """Returns the newest file's schema, plus the partition columns as strings."""
@@ -132,7 +132,7 @@ class ParquetEvents(ExternalTable):
         return not where or filter_rows(row, where).num_rows > 0
 
     def _groups(self, rows: TypedRows, where: Sequence[Condition]) -> list[int] | None:
-        """The row groups that can have matching rows."""
+        """Returns the row groups that may match ``where``, or None to read them all."""
         schema = _top_level_schema(rows.reader)
         bounds = ExternalSchema.of(self.source, schema).bounds(where)
         if not bounds:
@@ -156,7 +156,7 @@ class ParquetEvents(ExternalTable):
 
     @cached_property
     def _place(self) -> tuple[FileSystem, str]:
-        """The file system, and the folder in it."""
+        """The file system and the table's root path."""
         with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
             if "://" not in self.address:
                 return LocalFileSystem(), self.address
@@ -166,7 +166,7 @@ class ParquetEvents(ExternalTable):
             return files, root
 
     def _entries(self) -> list[FileInfo]:
-        """All files in the folder and its subfolders."""
+        """Lists all files under the root folder, recursively."""
         files, root = self._place
         with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
             infos = files.get_file_info(FileSelector(root, allow_not_found=True, recursive=True))
@@ -236,14 +236,14 @@ def _mtime_ms(file: FileInfo) -> int:
 
 
 def _may_have_rows(path: PurePosixPath) -> bool:
-    """Whether a file is named like data, unlike markers, checksums and a table's metadata."""
+    """Checks whether a path looks like data rather than a marker, checksum or metadata."""
     suffixes = {suffix.lower() for suffix in path.suffixes}
     is_metadata = ".crc" in suffixes or not set(METADATA_FOLDERS).isdisjoint(path.parts)
     return not is_metadata and bool(suffixes & {*KINDS, *COMPRESSED, ".snappy", ".orc", ".avro"})
 
 
 def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
-    """The folders above a partition or Iceberg's ``data``, one of which may be the table."""
+    """Yields parent folders that could be the root of an enclosing table."""
     folder = Path(root)
     while is_partition(folder) or folder.name == "data" or folder.suffix == ".parquet":
         folder = folder.parent

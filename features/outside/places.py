@@ -1,4 +1,4 @@
-"""Definitions of tables that Tondo reads in place and never changes."""
+"""Definitions of read-only external tables."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Iceberg:
 
     @property
     def is_file(self) -> bool:
-        """Whether the table is named by a metadata file instead of a catalog."""
+        """Whether ``table`` is a metadata file path rather than a catalog identifier."""
         return isinstance(self.table, PurePath) or "/" in str(self.table)
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Reads tables and queries of databases through ADBC, such as PostgreSQL."""
+"""Reads from SQL databases such as PostgreSQL through ADBC."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tondo.features.outside.table import (
 
 _HINT = "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
 _FILE_DATABASES = ("duckdb", "sqlite")
-"""Databases whose driver wants a path instead of an address."""
+"""Databases whose driver takes a file path instead of a URL."""
 
 _QUOTES = '"`'
 
@@ -51,12 +51,14 @@ class QueryEvents(ExternalTable):
             return pa.schema([(field.name, _storage_type(field.type)) for field in rows.schema])
 
     def latest(self) -> int:
-        """The latest time at which a row became available."""
-        column, shape = self.source.available_at, ExternalSchema.of(self.source, self.schema())
-        (table_column,) = shape.needed([column])
+        """Returns the maximum ``available_at`` in UTC µs, or 0 if there are no rows."""
+        column, schema = self.source.available_at, ExternalSchema.of(self.source, self.schema())
+        (table_column,) = schema.needed([column])
         name = quote_identifier(table_column, self._quote)
         with self._answer(f"SELECT max({name}) AS {name} FROM {self._from}") as rows:
-            (newest,) = (shape.typed(_unwrap_extensions(batch), {column: "time"}) for batch in rows)
+            (newest,) = (
+                schema.typed(_unwrap_extensions(batch), {column: "time"}) for batch in rows
+            )
         times = micros(newest.column(column).drop_null())
         return int(times[0]) if len(times) else 0
 
@@ -67,22 +69,22 @@ class QueryEvents(ExternalTable):
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
         """Streams the rows that were available at the snapshot time."""
         available = Condition(self.source.available_at, "<=", snapshot)
-        shape = ExternalSchema.of(self.source, self.schema())
-        bounds = shape.bounds([*where, available])
-        query = select(shape.needed(types), self._from, bounds, self._quote)
+        schema = ExternalSchema.of(self.source, self.schema())
+        bounds = schema.bounds([*where, available])
+        query = select(schema.needed(types), self._from, bounds, self._quote)
         with self._answer(query) as rows:
             for batch in rows:
                 yield filter_rows(
-                    shape.typed(_unwrap_extensions(batch), types, self._remarks), [available]
+                    schema.typed(_unwrap_extensions(batch), types, self._remarks), [available]
                 )
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the current nulls in the given columns with a SQL query."""
-        shape = ExternalSchema.of(self.source, self.schema())
-        columns = [name for name in columns if shape.names.get(name) in shape.schema.names]
-        with self._answer(count_query(shape, columns, self._from, self._quote)) as result:
+        schema = ExternalSchema.of(self.source, self.schema())
+        columns = [name for name in columns if schema.names.get(name) in schema.schema.names]
+        with self._answer(count_query(schema, columns, self._from, self._quote)) as result:
             return read_counts(result.read_all(), columns)
 
     @contextmanager

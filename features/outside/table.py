@@ -1,4 +1,4 @@
-"""The table behind a source that is read in place, and its columns."""
+"""The base class and schema mapping for external tables."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from tondo.features.values.naming import did_you_mean
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _KEYS = {("text", "str"), ("int", "int")}
 _OPERATORS = {"==": "=", "<": "<", ">=": ">="}
-"""Operators in SQL."""
+"""Maps condition operators to their SQL equivalents."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,10 @@ class ExternalSchema:
         )
 
     def keeps_nulls(self, columns: Iterable[str]) -> bool:
-        """Whether these are top-level columns whose conversion adds no nulls, as blank text may."""
+        """Checks whether the table's own null counts are valid for these columns.
+
+        They are not for nested columns, or where casting may turn blank strings into nulls.
+        """
         return all(
             self.names.get(name) in self.schema.names
             and (
@@ -108,7 +111,7 @@ class ExternalSchema:
         )
 
     def check(self) -> None:
-        """Raises Conflict or BadColumn if a declared column is gone, or its type does not fit."""
+        """Raises Conflict for a missing column, or BadColumn for an incompatible type."""
         self.needed(self.source.columns)
         self.typed(self.schema.empty_table(), self.source.columns)
 
@@ -121,16 +124,16 @@ def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, A
     value = condition.value + (condition.operator in ("<=", ">"))
     operator = ">=" if is_lower else "<"
     # Widen local bounds by a day, which exceeds every UTC offset.
-    since, outwards = timedelta(microseconds=value), timedelta(days=-1 if is_lower else 1)
+    offset, margin = timedelta(microseconds=value), timedelta(days=-1 if is_lower else 1)
     with suppress(OverflowError):
         if kind == "time":
-            return operator, _EPOCH + since
+            return operator, _EPOCH + offset
         if kind == "local time":
-            return operator, (_EPOCH + since + outwards).replace(tzinfo=None)
+            return operator, (_EPOCH + offset + margin).replace(tzinfo=None)
         if kind == "day":
-            return operator, (_EPOCH + since + 2 * outwards).date()
+            return operator, (_EPOCH + offset + 2 * margin).date()
         if kind == "int" and format.unit is not None:
-            return operator, value * UNITS[format.unit] // 10**6 + outwards.days
+            return operator, value * UNITS[format.unit] // 10**6 + margin.days
     return None
 
 
@@ -195,7 +198,7 @@ class ExternalTable(ABC):
         return list(self.source.columns)
 
     def check(self) -> None:
-        """Raises Conflict or BadInput if the table no longer has what the source declares.
+        """Raises Conflict or BadInput if the table does not match the source's schema.
 
         Raises DefinitionError with a suggested schema if the source declares none.
         """
@@ -244,7 +247,7 @@ class ExternalTable(ABC):
         return counts
 
     def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
-        """Yields the warnings that loading these columns would cause. Reads only risky ones."""
+        """Yields conversion warnings, scanning only the columns that could cause any."""
         self._remarks = Remarks()
         types = {name: self.source.columns[name] for name in self._doubtful_columns(columns)}
         for _ in self.rows(snapshot, types, ()) if types else ():
@@ -253,13 +256,13 @@ class ExternalTable(ABC):
 
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns time columns stored as strings, local times, or numbers with a set unit."""
-        shape = ExternalSchema.of(self.source, self.schema())
+        schema = ExternalSchema.of(self.source, self.schema())
         is_local = self.source.format.zone not in (None, "UTC")
-        kinds = {field.name: kind_of(field.type) for field in flatten_schema(shape.schema)[2]}
-        doubtful = ["text", "local time"] if is_local else ["text"]
-        doubtful += ["int", "float"] if self.source.format.unit else []
+        kinds = {field.name: kind_of(field.type) for field in flatten_schema(schema.schema)[2]}
+        ambiguous_kinds = ["text", "local time"] if is_local else ["text"]
+        ambiguous_kinds += ["int", "float"] if self.source.format.unit else []
         times = (name for name in columns if self.source.columns[name] == "time")
-        return [name for name in times if kinds.get(shape.names.get(name)) in doubtful]
+        return [name for name in times if kinds.get(schema.names.get(name)) in ambiguous_kinds]
 
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
@@ -296,8 +299,8 @@ def wrap_driver_errors(address: str, hint: str, *errors: type[Exception]) -> Ite
     except TondoError:
         raise
     except expected as error:
-        why = str(error).partition("\n")[0] or type(error).__name__
-        raise Unavailable(f"{address} cannot be read: {why}", hint) from error
+        reason = str(error).partition("\n")[0] or type(error).__name__
+        raise Unavailable(f"{address} cannot be read: {reason}", hint) from error
 
 
 def open_external(source: Source) -> ExternalTable:

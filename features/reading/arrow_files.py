@@ -1,4 +1,4 @@
-"""Reads Parquet and Arrow files. Fields of structs become columns."""
+"""Reads Parquet and Arrow files, flattening struct fields into columns."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tondo.features.values.dtypes import SCALARS, DType
 
 @dataclass(frozen=True, slots=True)
 class ParquetRows(FileReader):
-    """A Parquet file.
+    """Reads a Parquet file.
 
     ``instants`` are its INT96 columns. All writers except Impala convert such times to UTC,
     although the type has no time zone.
@@ -56,7 +56,7 @@ class ParquetRows(FileReader):
                 first_row += batch.num_rows
 
     def groups(self) -> list[list[int]]:
-        """The row groups, in batches of limited size."""
+        """Returns row group indices, batched by row count."""
         with _open_parquet(self.file) as parquet:
             groups = map(parquet.metadata.row_group, range(parquet.metadata.num_row_groups))
             return list(map(list, row_ranges([group.num_rows for group in groups], PIECE_ROWS)))
@@ -67,7 +67,7 @@ class ParquetRows(FileReader):
 
 
 class ArrowRows(FileReader):
-    """An Arrow file, in the file or the stream format."""
+    """Reads an Arrow IPC file or stream."""
 
     __slots__ = ()
 
@@ -92,7 +92,7 @@ class ArrowRows(FileReader):
 
 
 def row_count(file: DataFile) -> int:
-    """The number of rows if the file records it, else 0."""
+    """Returns a Parquet file's row count, or 0 for other formats."""
     if file.kind != "parquet":
         return 0
     with _open_parquet(file) as parquet:

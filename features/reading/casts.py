@@ -36,7 +36,7 @@ _EXACT_BY_BITS = {16: 2**11, 32: 2**24}
 def cast_column(
     column: Column, values: pa.Array | pa.ChunkedArray | list[Any], dtype: DType
 ) -> Any:
-    """Converts the values to a logical type. Raises BadColumn for the first one that does not fit.
+    """Casts values to a logical type. Raises BadColumn for the first invalid value.
 
     ``values`` is an Arrow array or a list of JSON values.
     """
@@ -62,9 +62,9 @@ def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
         return _cast_nested(column, values, dtype, kind)
     cast = CASTS.get((kind, dtype))
     if cast is None:
-        hint = "Write the column with that type, or correct the source's schema."
+        hint = "Cast the column to that type, or correct the source's schema."
         if pa.types.is_duration(values.type):
-            hint = "Convert it to a float of seconds, in pandas with .dt.total_seconds()."
+            hint = "Convert the column to seconds. In pandas, use .dt.total_seconds()."
         raise column.refused(f" is {values.type}, but the source declares {dtype}", hint)
     return cast(column, values)
 
@@ -109,28 +109,28 @@ def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
     try:
         return pc.cast(numbers, pa.float64())
     except pa.ArrowInvalid:
-        bad = column.first_bad(numbers, lambda some: pc.cast(some, pa.float64()))
-    why = "is too large for a float to hold exactly"
-    raise column.bad_value(bad, numbers[bad].as_py(), why, "Declare the column as int.")
+        bad_row = column.first_bad(numbers, lambda some: pc.cast(some, pa.float64()))
+    reason = "is too large for a float to hold exactly"
+    raise column.bad_value(bad_row, numbers[bad_row].as_py(), reason, "Declare the column as int.")
 
 
 def _floats_as_ints(column: Column, numbers: pa.Array) -> pa.Array:
-    """Converts whole numbers that were stored as floats because some are missing."""
+    """Casts integral floats to int64. Integer columns with nulls are often stored as floats."""
     numbers = _widen_floats(column, numbers)
     exact = pc.and_(
         pc.equal(pc.floor(numbers), numbers), pc.less_equal(pc.abs(numbers), _MAX_EXACT_INT)
     )
-    bad = pc.index(pc.fill_null(exact, True), False).as_py()
-    if bad >= 0:
-        raise column.bad_value(bad, numbers[bad].as_py(), "is not int", HINTS["int"])
+    bad_row = pc.index(pc.fill_null(exact, True), False).as_py()
+    if bad_row >= 0:
+        raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not int", HINTS["int"])
     return pc.cast(numbers, pa.int64())
 
 
 def _ints_as_bools(column: Column, numbers: pa.Array) -> pa.Array:
     present = numbers.drop_null()
-    bad = pc.index(pc.is_in(present, pa.array([0, 1], numbers.type)), False).as_py()
-    if bad >= 0:
-        raise column.refused(f": {present[bad].as_py()} is not bool", HINTS["bool"])
+    bad_row = pc.index(pc.is_in(present, pa.array([0, 1], numbers.type)), False).as_py()
+    if bad_row >= 0:
+        raise column.refused(f": {present[bad_row].as_py()} is not bool", HINTS["bool"])
     return pc.cast(numbers, pa.bool_())
 
 
@@ -145,11 +145,11 @@ def _format_uuids(column: Column, values: pa.Array) -> pa.Array:
 
 
 def _decode_bytes(column: Column, values: pa.Array) -> pa.Array:
-    """Decodes text that is stored as bytes, as Impala and old versions of Spark write it."""
+    """Decodes binary values as UTF-8. Impala and older Spark store strings as binary."""
     try:
         return pc.cast(pc.cast(values, pa.binary()), pa.string())
     except pa.ArrowInvalid:
-        raise column.refused(" has bytes that are not text", "Write it as text.") from None
+        raise column.refused(" has bytes that are not text", "Encode it as UTF-8.") from None
 
 
 CASTS: Mapping[tuple[str, DType], Cast] = {
@@ -175,7 +175,7 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
     ("uuid", "str"): _format_uuids,
     ("bytes", "str"): _decode_bytes,
 }
-"""The conversion for each kind of column and logical type; all others are rejected."""
+"""Maps (column kind, logical type) to a cast function. Other pairs are rejected."""
 
 
 def _widen_floats(column: Column, numbers: pa.Array) -> pa.Array:
@@ -225,7 +225,7 @@ def _parse_json_cells(column: Column, texts: pa.Array) -> list[Any]:
         try:
             values.append(orjson.loads(text) if text else None)
         except orjson.JSONDecodeError:
-            hint = "Write a JSON list: [0.1, 0.2]."
+            hint = "Use a JSON list, such as [0.1, 0.2]."
             raise column.bad_value(row, text, "is not a list", hint) from None
     return values
 
@@ -238,8 +238,8 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
     if kinds <= {str}:
         return _convert(column, pa.array(values, pa.string()), dtype)
     if not kinds <= _JSON[dtype]:
-        wrong = kinds - _JSON[dtype]
-        row = next(row for row, value in enumerate(values) if type(value) in wrong)
+        invalid_types = kinds - _JSON[dtype]
+        row = next(row for row, value in enumerate(values) if type(value) in invalid_types)
         raise column.bad_value(row, values[row], f"is not {dtype}", HINTS[dtype])
     if str in kinds:
         texts = [value if type(value) is str else None for value in values]
@@ -256,7 +256,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
             key=lambda i: abs(values[i]),
             default=0,
         )
-        hint = "If it is an id, write it in quotes and declare the column as str."
+        hint = "If the value is an id, quote it and declare the column as str."
         raise column.bad_value(row, values[row], "has too many digits to store", hint) from None
 
 
@@ -277,7 +277,7 @@ def _json_nested(column: Column, values: Sequence[Any], dtype: DType) -> pa.Arra
             continue
         items = list(value.items()) if is_map and isinstance(value, dict) else value
         if not isinstance(items, list | tuple) or (is_map and not all(map(_is_entry, items))):
-            hint = f"Write a JSON {'object' if is_map else 'list'}, or null."
+            hint = f"Use a JSON {'object' if is_map else 'list'}, or null."
             raise column.bad_value(row, value, f"is not {dtype}", hint)
         if is_map:
             keys += [key for key, _ in items]

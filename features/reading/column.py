@@ -21,8 +21,8 @@ UNCLEAR = "?"
 class BadColumn(BadInput):
     """A column cannot be converted to its declared type.
 
-    ``column`` is its name in the source. ``index`` is the position of the value to blame, if
-    there is one, among those that were converted.
+    ``column`` is the source column's name. ``index`` is the offending value's position in the
+    batch, or None if the error applies to the whole column.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class Column:
         return f", row {self.first_row + row}"
 
     def first_bad(self, values: pa.Array, convert: Callable[[pa.Array], Any]) -> int:
-        """The first row that cannot be converted, found by bisection."""
+        """Finds the first row that fails to convert, using binary search."""
         good, bad = 0, len(values)
         while bad - good > 1:
             middle = (good + bad) // 2

@@ -1,4 +1,4 @@
-"""Reads CSV and other delimited text, as spreadsheets and databases write it."""
+"""Reads CSV and other delimited files exported by spreadsheets and databases."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class _FieldCountError(BadInput):
 
 @dataclass(frozen=True, slots=True)
 class DelimitedRows(TextTableReader):
-    """A delimited file."""
+    """Reads a CSV or other delimited text file."""
 
     encoding: str = field(kw_only=True)
 
@@ -57,7 +57,10 @@ class DelimitedRows(TextTableReader):
         return cls(file, layout.names, layout.names, layout=layout, encoding=encoding)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """Yields the named columns in batches. Stray quotes raise BadInput, possibly last."""
+        """Yields the named columns in batches.
+
+        Raises BadInput for stray quotes. Large files are checked only after the last batch.
+        """
         check = cache(partial(check_quotes, self.file, self.encoding, self.layout))
         # A preview of a large file should not have to wait until all of it is checked.
         is_small = self.file.path.stat().st_size <= _BLOCK_BYTES
@@ -216,5 +219,5 @@ def _field_count_error(file: DelimitedRows, row: int, fields: int) -> BadInput:
     width = "1 field" if fields == 1 else f"{fields} fields"
     return _FieldCountError(
         f"{file.file.name}, row {row}: {width} instead of {len(file.names)}",
-        "Put a value that contains the separator in quotes, and remove lines that are not rows.",
+        "Quote values that contain the separator, and remove any lines that are not data.",
     )

@@ -75,7 +75,7 @@ def plain_text(
 
 
 def read_sample(file: DataFile, encoding: str) -> str:
-    """The first megabyte of text. Raises BadInput if the encoding is wrong."""
+    """Decodes the file's first megabyte. Raises BadInput if the encoding is wrong."""
     try:
         with open_text(file, encoding) as stream:
             start = stream.read(SAMPLE_BYTES)
@@ -98,7 +98,7 @@ def encoding_error(file: DataFile, encoding: str) -> BadInput:
                 rest = error.object.decode(encoding, "replace").replace("\ufffd", "")
                 if not rest.isascii():  # other non-ASCII text decodes, so the encoding is right
                     what = f"{location}: invalid byte sequence"
-                    return BadInput(what, "Correct it, and save the file again.")
+                    return BadInput(what, "Fix that line and save the file again.")
                 excerpt = (
                     before.rpartition(b"\n")[2][-_CONTEXT_BYTES:]
                     + after.partition(b"\n")[0][:_CONTEXT_BYTES]

@@ -1,10 +1,9 @@
-"""Finds rows of a spreadsheet that are not data: totals, notes, units and repeated headers.
+"""Detects non-data rows in spreadsheets: totals, notes, units and repeated headers.
 
-A word or an empty cell proves nothing, as Total is also the name of a company. A row is only left
-out if its numbers are the sums or means of the others, or if it does not fit the table: it has text
-among numbers or dates, or neither an id nor a time. Other rows that look like totals or notes are
-kept, and reported. Rows are judged by all of their columns, so the result does not depend on which
-columns are read.
+A label alone is not enough, because Total is also a company name. A row is skipped only if it is
+the sum or mean of other rows, has text in a numeric or date column, or lacks both an id and a
+timestamp. Other suspicious rows are loaded with a warning. All columns are inspected, so the result
+does not depend on which columns are read.
 """
 
 from __future__ import annotations
@@ -66,7 +65,7 @@ _SAMPLE_ROWS, _MIN_ROWS = 500, 5
 """The maximum and minimum number of rows used to profile the columns."""
 _MIN_MATCH_FRACTION = 0.98
 _MANY_DIGITS = 4
-"""A number with this many significant digits does not equal a sum by chance."""
+"""The significant digits required to rule out a coincidental match with a sum."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +120,7 @@ def extra_rows(
         if sheet.is_reordered_header(cells):
             raise BadInput(
                 f"row {first_row + row} repeats the header in another order: {', '.join(cells)}",
-                "Save the rows from there on as a second file; columns are then matched by name.",
+                "Move the remaining rows to a second file. Columns are then matched by name.",
             )
         if any(cells) and (verdict := sheet.judge(row, cells)):
             kind, is_certain = verdict
@@ -153,7 +152,7 @@ class _ColumnProfile:
 
     @property
     def has_ids(self) -> bool:
-        """Whether the values are like ``A-17``."""
+        """Whether the values look like identifiers, such as ``A-17``."""
         return self.has_digits and self.is_one_word
 
 
@@ -187,7 +186,7 @@ class _Sheet:
             self._suspects[self._closing] = True
 
     def candidates(self) -> list[int]:
-        """The rows that may not be data, in order."""
+        """Returns the sorted indices of rows that might not be data."""
         ends = [0, *range(max(0, self._last + 1 - _LAST_ROWS), self._last + 1)]
         return sorted({*ends, *np.flatnonzero(self._suspects).tolist()})
 
@@ -235,20 +234,20 @@ class _Sheet:
             yield numbers
 
     def _find_labeled_rows(self) -> Mask:
-        labelled = np.zeros(self._rows, np.bool_)
+        has_label = np.zeros(self._rows, np.bool_)
         for column in self._texts:
             # One search through all of a column's bytes is much faster than one for each cell.
             data = column.buffers()[2]
             ends = pa.py_buffer(np.array([0, data.size], np.int64))
-            whole = pa.Array.from_buffers(pa.large_binary(), 1, [None, ends, data])
-            if pc.match_substring_regex(whole, _MAY_BE_LABEL)[0].as_py():
-                labelled |= _mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
-        return labelled
+            all_bytes = pa.Array.from_buffers(pa.large_binary(), 1, [None, ends, data])
+            if pc.match_substring_regex(all_bytes, _MAY_BE_LABEL)[0].as_py():
+                has_label |= _mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
+        return has_label
 
     def _find_sparse_rows(self) -> Mask:
-        """Rows with at most half as many cells as others, unless that is common in the file."""
-        usual = np.median(self._filled[self._filled > 0]) if self._filled.any() else 0
-        sparse: Mask = (self._filled > 0) & (self._filled <= usual / 2)
+        """Flags rows with at most half the median cell count, unless such rows are common."""
+        median_cells = np.median(self._filled[self._filled > 0]) if self._filled.any() else 0
+        sparse: Mask = (self._filled > 0) & (self._filled <= median_cells / 2)
         return sparse if sparse.sum() <= max(_LAST_ROWS, self._rows / 4) else np.zeros_like(sparse)
 
     def _headers(self) -> Mask:
@@ -264,7 +263,7 @@ class _Sheet:
 
     @cached_property
     def _shapes(self) -> list[_ColumnProfile]:
-        """The shape of each column; empty if there are no ordinary rows."""
+        """Each column's profile, or an empty list if there are no data rows to sample."""
         rows = np.flatnonzero(~self._suspects & (self._filled > 0))
         rows = rows[rows != self._last]
         rows = rows[1:] if len(rows) > 1 else rows  # the first may have units
@@ -311,8 +310,8 @@ class _Sheet:
                 return self._as_labeled_totals(row, cells, index, is_alone=len(texts) == 1)
         if texts or row - self._group_start < 3 or not self._stands_out(cells):
             return None
-        needed = 1 if self._blanks(cells) else 2
-        return (TOTALS, True) if len(self._sums(row, cells)) >= needed else None
+        min_matches = 1 if self._blanks(cells) else 2
+        return (TOTALS, True) if len(self._sums(row, cells)) >= min_matches else None
 
     def _as_labeled_totals(
         self, row: int, cells: Sequence[str], index: int, *, is_alone: bool
@@ -321,18 +320,18 @@ class _Sheet:
 
         ``is_alone`` means that no other column has text.
         """
-        label, shape, blanks = cells[index], self._shapes[index], self._blanks(cells)
+        label, profile, blanks = cells[index], self._shapes[index], self._blanks(cells)
         is_plain = bool(_LABEL.fullmatch(label) or _ONLY_LABEL.search(label))
         is_closing = row >= self._closing
-        if shape.is_typed and not _is_like_a_code(label):
+        if profile.is_typed and not _is_like_a_code(label):
             if is_alone and (blanks or (is_plain and row > self._last - _LAST_ROWS)):
                 return TOTALS, True
         elif is_plain and is_alone and self._lacks_id_and_time(cells, index):
             return TOTALS, True
         elif blanks:
-            if label in self._values and not (is_plain and shape.has_ids):
+            if label in self._values and not (is_plain and profile.has_ids):
                 return None
-        elif not (shape.has_ids or (is_alone and _ONLY_LABEL.search(label))):
+        elif not (profile.has_ids or (is_alone and _ONLY_LABEL.search(label))):
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
             # the only one of its kind, below all others.
             column = self._columns[index]
@@ -360,8 +359,8 @@ class _Sheet:
         sums = self._sums(row, cells)
         if all(numbers[column] == 1 and self._has_flags(column) for column in sums):
             return False  # a flag often equals the sum of the flags above it
-        above = self.cells(row - 1) if row else []
-        names_group = any(cell and label != cell and cell in label.split() for cell in above)
+        previous_row = self.cells(row - 1) if row else []
+        names_group = any(cell and label != cell and cell in label.split() for cell in previous_row)
         if names_group or _ONLY_LABEL.search(label):
             return True
         all_match = len(sums) == len(numbers)
@@ -383,7 +382,7 @@ class _Sheet:
         return False
 
     def _has_flags(self, column: int) -> bool:
-        """Whether a column has no numbers other than 0 and 1."""
+        """Checks whether a column is binary (0 or 1)."""
         return bool(np.isin(np.diff(self._running_sums(column)), (0, 1)).all())
 
     def _exceeds_sums(self, row: int, numbers: Mapping[int, float]) -> bool:
@@ -395,7 +394,7 @@ class _Sheet:
         )
 
     def _has_means(self, row: int, cells: Sequence[str], label: str) -> bool:
-        """Whether all numbers of a row are the means of the rows above, up to rounding."""
+        """Checks whether a row contains the column means of the preceding rows."""
         numbers, count = self._numbers(cells), row - self._skipped_count
         if not re.search(_MEAN, label, re.IGNORECASE) or count < _MIN_ROWS:
             return False
@@ -428,20 +427,22 @@ class _Sheet:
 
     def _is_like_a_note(self, row: int, cells: Sequence[str]) -> bool:
         filled = [index for index, cell in enumerate(cells) if cell]
-        text, shape = cells[filled[0]], self._shapes[filled[0]]
+        text, profile = cells[filled[0]], self._shapes[filled[0]]
         if len(self._blanks(cells)) < len(filled):
             return False
         is_at_end = row > self._last - _LAST_ROWS
         if _NOTE.match(text) or (text.endswith(":") and is_at_end):
-            return is_at_end or shape.has_digits or shape.is_one_word
+            return is_at_end or profile.has_digits or profile.is_one_word
         if len(filled) > 1 or self._last < _MIN_ROWS or _is_blank(text):
             return False
         has_words = re.search(r"[^\W\d]{3}", text) is not None
-        if shape.has_digits and has_words and not _has_digits(text):
+        if profile.has_digits and has_words and not _has_digits(text):
             return True
         # A name of two words may be a key without values, but not among ids, numbers or dates.
         return (
-            shape.is_one_word and has_words and len(text.split()) > (1 if shape.has_digits else 2)
+            profile.is_one_word
+            and has_words
+            and len(text.split()) > (1 if profile.has_digits else 2)
         )
 
     def _stands_out(self, cells: Sequence[str]) -> bool:
@@ -455,7 +456,7 @@ class _Sheet:
         return {i: n for i, n in numbers if self._shapes[i].is_number and not math.isnan(n)}
 
     def _sums(self, row: int, cells: Sequence[str]) -> list[int]:
-        """The columns in which a row has the sum of the rows above, or of those in its group.
+        """Returns the columns in which the row equals the running total or group subtotal.
 
         The first row is compared with the rows below it.
         """
@@ -469,7 +470,7 @@ class _Sheet:
         return indices
 
     def _running_sums(self, index: int) -> npt.NDArray[np.float64]:
-        """For each row, the sum of a column's numbers above it."""
+        """Returns a column's prefix sums, starting with 0."""
         if index not in self._running:
             codes = self._columns[index].fill_null(b"").dictionary_encode()
             numbers = np.array([self._number(_text(c)) for c in codes.dictionary.to_pylist()])
@@ -478,7 +479,7 @@ class _Sheet:
         return self._running[index]
 
     def _number(self, text: str) -> float:
-        """The number in a cell, or NaN."""
+        """Parses a cell as a number. Returns NaN if it is not numeric."""
         if _NUMBER.fullmatch(text):
             point = "," if self._decimal == "," else "."
             with suppress(ValueError):

@@ -15,10 +15,11 @@ _COMPACT_YEAR_LAST = re.compile(rf"(?<!\d)([0-3]\d)([0-3]\d)({_YEAR})(?!\d)")
 
 
 def file_order(paths: Iterable[Path]) -> Callable[[Path], list[_NameKey]]:
-    """A sort key for these paths: export_9 precedes export_11, and Dec_2025 precedes Jan_2026.
+    """Returns a sort key that orders these paths by the numbers and dates in their names.
 
-    A name alone is ambiguous. 01-02-2025 starts with the day if another name, such as 31-01-2025,
-    does. In part_2000, the number is not a year if there is also a part_3000.
+    For example, export_9 precedes export_11, and Dec_2025 precedes Jan_2026. The other names
+    resolve ambiguities: 31-01-2025 implies that 01-02-2025 is day-first, and part_3000 implies that
+    part_2000 is not a year.
     """
     names = {_with_separators(name) for path in paths for name in path.parts}
     is_day_first = any(int(date[0]) > 12 for name in names for date in _YEAR_LAST.findall(name))

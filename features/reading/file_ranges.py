@@ -1,4 +1,4 @@
-"""Finds files whose values suggest other units, codes or time zones than the rest."""
+"""Detects inconsistent units, codes or time zones across files."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ def _change_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
     for old, new in pairwise(columns):
         if change := abrupt_change(columns[old], columns[new], is_id=is_named_like_an_id(name)):
             yield (
-                f"between {old.name} and {new.name}, {name} {change.text}. If the files write it "
-                "differently, correct them"
+                f"between {old.name} and {new.name}, {name} {change.text}. Check that both files "
+                "use the same units and codes"
             )
             return
 
 
 def differ_in_scale(small: Floats, large: Floats) -> bool:
-    """Whether two samples of positive numbers are so far apart that their units may differ."""
+    """Checks whether two positive samples differ enough to suggest different units."""
     is_apart = np.quantile(small, 0.75) < np.quantile(large, 0.25)
     is_counter = np.ptp(small) == len(small) - 1
     return bool(
@@ -99,6 +99,6 @@ def _hour_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
             yield (
                 f"{name} is about {abs(hours):.0f} hours {direction} "
                 f"in the day in {after.name} than in {before.name}. If their time zones differ, "
-                "write the times with an offset, like 2025-01-31T10:00:00+01:00"
+                "include a UTC offset, as in 2025-01-31T10:00:00+01:00"
             )
             return

@@ -46,7 +46,7 @@ _NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
 
 @dataclass(frozen=True, slots=True)
 class DataFile:
-    """A data file. ``folders`` has the columns from folders such as country=de, as text.
+    """A data file. ``folders`` maps Hive partition columns to their string values.
 
     ``storage`` is the ``pyarrow`` file system that a Parquet file is on, if not the local one.
     """
@@ -80,7 +80,7 @@ def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
 
 
 def data_file(path: str | Path) -> DataFile:
-    """The data file at a path. Raises BadInput for an unknown suffix."""
+    """Creates a DataFile for a path. Raises BadInput for an unsupported extension."""
     path = Path(path)
     suffixes = [suffix.lower() for suffix in path.suffixes]
     compression = COMPRESSED.get(suffixes[-1]) if suffixes else None
@@ -95,7 +95,7 @@ def data_file(path: str | Path) -> DataFile:
 
 
 def file_digest(path: Path) -> str:
-    """The digest of the file's bytes: ``sha256:`` and 64 hex digits."""
+    """Returns the file's SHA-256 digest as ``sha256:<hex>``."""
     with path.open("rb") as file:
         return f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
 
@@ -107,7 +107,7 @@ def _list_files(path: Path) -> Iterator[Path]:
     if not path.is_dir():
         yield path
         return
-    files = [entry for entry, why in _entries(path) if why is None]
+    files = [entry for entry, reason in _entries(path) if reason is None]
     if not files:
         what = "; ".join([f"no files found in {path}", *omission_remarks([path])])
         raise BadInput(what, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
@@ -136,24 +136,24 @@ def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
     for folder in filter(Path.is_dir, map(Path, paths)):
         omitted: dict[str, list[str]] = {}
         checksums = 0
-        for entry, why in _entries(folder):
-            if why is not None and entry.suffix == ".crc":  # Spark writes one for every file
+        for entry, reason in _entries(folder):
+            if reason is not None and entry.suffix == ".crc":  # Spark writes one for every file
                 checksums += 1
-            elif why is not None:
+            elif reason is not None:
                 name = entry.relative_to(folder).as_posix() + "/" * os.path.isdir(entry)
-                omitted.setdefault(why, []).append(name)
-        yield from (f"skipped {', '.join(names)}: {why}" for why, names in omitted.items())
+                omitted.setdefault(reason, []).append(name)
+        yield from (f"skipped {', '.join(names)}: {reason}" for reason, names in omitted.items())
         if checksums:
             yield f"skipped {checksums:,} checksum file{'s' * (checksums > 1)} (.crc)"
 
 
 def is_partition(folder: Path) -> bool:
-    """Whether a folder is named key=value."""
+    """Checks whether a folder is a Hive partition (``key=value``)."""
     return folder.name.find("=") > 0
 
 
 def folder_columns(path: Path) -> dict[str, str | None]:
-    """The columns from the key=value folders directly above a file, outermost first."""
+    """Parses the Hive partition values in a file's path, outermost first."""
     columns: list[tuple[str, str | None]] = []
     for folder in takewhile(is_partition, path.absolute().parents):
         name, _, value = folder.name.partition("=")
@@ -174,8 +174,8 @@ def wrap_read_errors(file: DataFile) -> Iterator[None]:
     except _ERRORS as error:
         if file.storage is not None and isinstance(error, OSError):
             raise
-        why = str(error).partition("\n")[0]
+        reason = str(error).partition("\n")[0]
         raise BadInput(
-            f"{file.name} cannot be read as {_KINDS.get(file.kind, file.kind)}: {why}",
+            f"{file.name} cannot be read as {_KINDS.get(file.kind, file.kind)}: {reason}",
             "Check that the file was written completely and has the right extension.",
         ) from None

@@ -31,19 +31,18 @@ BY_COLUMN = {
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """Format options for data; None means that an option is not set.
+    """Options for parsing data files. Invalid values raise BadInput.
 
-    ``times`` is the time zone of times without one, such as Europe/Berlin, or the unit of numeric
-    times. ``dates`` is the order of the parts of dates such as 01/02/25 or 250201, ``serial``
-    for a spreadsheet's day numbers, or ``months`` for Nov-25 and 202511. ``decimal`` is the decimal
-    separator, ``encoding`` the encoding of a text file, and ``sheet`` the sheet of a
-    workbook.
-
-    The other options are by column. ``units`` holds the symbol written next to numbers, such as
-    ``$`` or ``%``. ``read_as`` maps strings to a replacement, or to None. ``optional``
-    lists the columns that a file may lack.
-
-    Raises BadInput for an invalid value.
+    Attributes:
+        times: The time zone of naive timestamps, or the unit of Unix timestamps.
+        dates: The field order of dates such as 01/02/25 or 250201. Use ``serial`` for
+            spreadsheet serial dates, or ``months`` for Nov-25 and 202511.
+        decimal: The decimal separator.
+        encoding: The text encoding.
+        sheet: The workbook sheet to read.
+        units: Each column's unit symbol, such as ``$`` or ``%``.
+        read_as: Each column's string replacements. None replaces a string with null.
+        optional: Columns that may be missing from a file.
     """
 
     times: str | None = None
@@ -84,7 +83,7 @@ class Format:
         return replace(other, **self.given())
 
     def given(self) -> Mapping[str, Any]:
-        """The options that are set."""
+        """Returns the options that are not None, keyed by name."""
         parts = ((part.name, getattr(self, part.name)) for part in fields(self))
         return {name: value for name, value in parts if value is not None}
 
@@ -99,7 +98,7 @@ def _freeze_option(name: str, value: Any) -> Any:
             return FrozenMap(value) or None
     elif _is_mapping(value, Mapping) and all(_is_mapping(v, str | None) for v in value.values()):
         return FrozenMap({column: FrozenMap(texts) for column, texts in value.items()}) or None
-    raise BadInput(f"{name}={value!r} is not valid", f"Write it like {name}={BY_COLUMN[name]}.")
+    raise BadInput(f"{name}={value!r} is not valid", f"For example: {name}={BY_COLUMN[name]}.")
 
 
 def _is_mapping(value: Any, kind: Any) -> bool:

@@ -1,4 +1,4 @@
-"""Reads JSON files: an object on each line, an array of objects, or a document with the rows."""
+"""Reads JSON Lines, arrays of objects, and JSON documents with nested rows."""
 
 from __future__ import annotations
 
@@ -34,15 +34,15 @@ _CHARACTERS = 1 << 20
 _MAX_OBJECT_CHARS = 32 << 20
 """The size limit for one object of an array, in characters."""
 _SPACE = re.compile(r"[\s,]+")
-_HINT = "Write one JSON object on every line, or an array of objects."
+_HINT = "Use one JSON object per line, or an array of objects."
 Rows = Iterator[tuple[int, dict[str, Any]]]
 KeyCheck = Callable[[str, Sequence[str]], None]
-"""Called with a position in a file, and the keys that are repeated there with different values."""
+"""A callback that receives a file position and the conflicting duplicate keys found there."""
 
 
 @dataclass(frozen=True, slots=True)
 class JsonRows(FileReader):
-    """A JSON file.
+    """Reads a JSON or JSON Lines file.
 
     If the file is a single object, ``document`` holds its rows and ``repeated`` its duplicate keys.
     ``reads_every_key`` is set when values also depend on keys that are not column names.
@@ -55,7 +55,7 @@ class JsonRows(FileReader):
 
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
-        """Reads the first rows. Raises BadInput if they are not objects."""
+        """Infers column names from the first rows. Raises BadInput if a row is not an object."""
         encoding = detect_encoding(file, format.encoding)
         single, repeated = _single_object(file, encoding)
         document = None if single is None else rows_of(single, columns)
@@ -87,7 +87,7 @@ class JsonRows(FileReader):
                 if self.reads_every_key or key in used:
                     raise BadInput(
                         f"{self.file.name}{position}: an object has two values for {key!r}",
-                        "Remove or rename one of them.",
+                        "Remove or rename the duplicate key.",
                     )
 
         reject_duplicates("", self.repeated)
@@ -138,7 +138,7 @@ def value_of(row: Mapping[str, Any], name: str) -> Any:
 def _rows(
     file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None, check: KeyCheck
 ) -> Rows:
-    """The file's objects, each with its line number or its position in the array."""
+    """Yields each JSON object with its line number or array position."""
     if document is not None:
         yield from (
             (n, _require_object(file, f"object {n}", row)) for n, row in enumerate(document, 1)
@@ -247,7 +247,7 @@ def _require_object(file: DataFile, location: str, value: Any) -> dict[str, Any]
     if not isinstance(value, dict):
         raise BadInput(
             f"{file.name}, {location}: expected a JSON object, found {type(value).__name__}",
-            'Write {"column": value, …}.',
+            'Format each row as {"column": value, …}.',
         )
     return value
 

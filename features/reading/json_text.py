@@ -27,9 +27,9 @@ def parse_json(text: bytes) -> Any:
 
 
 def may_repeat_keys(text: bytes, value: object) -> bool:
-    """A fast test for whether parsing the text into this value may have dropped a repeated key.
+    """Cheaply checks whether ``text``, parsed as ``value``, may have duplicate keys.
 
-    Every key has a colon, so the value has fewer of them than the text if one was dropped.
+    Parsing drops duplicates, so serializing ``value`` again would produce fewer colons.
     """
     try:
         return b"\\u003" in text or orjson.dumps(value).count(b":") != text.count(b":")

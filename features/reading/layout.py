@@ -28,7 +28,7 @@ _MAX_HEADER_ROWS = 50
 """The number of rows that are searched for the header."""
 _SAMPLE_ROWS = 5_000
 Row = tuple[int, list[str]]
-"""The number of a row's last line, and its fields."""
+"""A parsed row: (ending line number, fields)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,10 +96,10 @@ class TextTableReader(FileReader):
 
 
 def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:
-    """Detects the layout from the beginning of a text.
+    """Detects the layout from a sample of the file's first lines.
 
-    The header is the row with most of the declared columns, or else the first that is as wide as
-    the table.
+    The header is the row that matches the most declared columns, falling back to the first
+    full-width row.
     """
     sep_line, declared = _SEPARATOR_LINE.match(text), {normalize_name(name) for name in columns}
     separators = sep_line[1] if sep_line else _SEPARATORS
@@ -108,10 +108,10 @@ def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None =
         ((s, i) for s, sample in rows.items() for i in range(min(len(sample), _MAX_HEADER_ROWS))),
         key=lambda candidate: _score(rows[candidate[0]], candidate[1], declared),
     )
-    (lines, names), below = rows[separator][header_index], rows[separator][header_index + 1 :]
-    cells = [row for _, row in below]
+    (lines, names), data_rows = rows[separator][header_index], rows[separator][header_index + 1 :]
+    cells = [row for _, row in data_rows]
     spaced = all(cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell)
-    sign = decimal or detect_decimal(names, cells, columns, separator)
+    decimal_mark = decimal or detect_decimal(names, cells, columns, separator)
     return Layout(
         separator,
         tuple(name.strip() for name in names),
@@ -119,7 +119,7 @@ def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None =
         spaced=spaced and len(names) > 1,
         has_blank=_BLANK_LINE.search(text) is not None,
         escaped=re.search(rf'\\"(?=[^"{separator}\r\n])', text) is not None,
-        decimal=sign,
+        decimal=decimal_mark,
     )
 
 
@@ -143,15 +143,15 @@ def detect_decimal(
     )
 
 
-def _rows(text: str, separator: str, is_named: bool) -> Iterator[Row]:
+def _rows(text: str, separator: str, has_sep_line: bool) -> Iterator[Row]:
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator)
     with suppress(csv.Error):  # very long fields
-        for cells in itertools.islice(reader, int(is_named), _SAMPLE_ROWS):
+        for cells in itertools.islice(reader, int(has_sep_line), _SAMPLE_ROWS):
             yield reader.line_num, cells
 
 
 def _pad_header(rows: Sequence[Row]) -> Sequence[Row]:
-    """Adds an empty field to the header if all other rows end with a separator, and it does not."""
+    """Pads the header with an empty field if the data rows have a trailing separator."""
     widths = Counter(len(cells) for _, cells in rows)
     width = max(widths, key=widths.__getitem__, default=0)
     if width < 2 or any(cells[-1] for _, cells in rows if len(cells) == width):

@@ -38,11 +38,11 @@ def match_columns(
     for name in columns:
         exact, similar = file_columns.count(name), by_spelling.get(normalize_name(name), [])
         if exact > 1:
-            raise BadInput(f"{file_name} has two columns {name!r}", "Rename one of them.")
+            raise BadInput(f"{file_name} has two columns {name!r}", "Rename one column.")
         if not exact and len(similar) > 1:
             both = " and ".join(map(repr, similar))
             what = f"{file_name} has {both}: either could be {name!r}"
-            raise BadInput(what, "Rename one of them.")
+            raise BadInput(what, "Rename one column.")
         if similar:
             names[name] = name if exact else similar[0]
     return names
@@ -54,7 +54,7 @@ def duplicate_names(names: Iterable[str]) -> frozenset[str]:
 
 
 def is_index(name: str) -> bool:
-    """Whether the column is the unnamed index of a pandas frame."""
+    """Checks whether a column name denotes an unnamed pandas index."""
     return _INDEX.fullmatch(name) is not None
 
 
@@ -97,7 +97,7 @@ def top_columns(schema: pa.Schema, names: Sequence[str]) -> list[str]:
 
 
 def nested_column(batch: pa.RecordBatch | pa.Table, name: str) -> pa.Array:
-    """A column, or the field of a struct by its dotted name; null where the struct is null."""
+    """Returns a column or a dotted struct field. Fields of null structs are null."""
     if name in batch.schema.names:
         return batch.column(name)
     top = next(parent for parent in batch.schema.names if name.startswith(f"{parent}."))

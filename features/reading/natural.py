@@ -24,7 +24,7 @@ _SPACED = r"^\s|\s$"
 _LONG = r"^-?\d{16,}$"
 """Whole numbers with more digits than a float can represent."""
 CODES = f"{_CODE}|{_LONG}"
-"""Text that looks like a number, but is an id."""
+"""Matches identifiers that look like numbers."""
 _LOSSY_FLOAT = f"{_CODE}|{_SPACED}|{_LONG}"
 Cast = Callable[[Column, pa.Array], pa.Array | None]
 
@@ -43,7 +43,7 @@ def _floats(column: Column, texts: pa.Array) -> pa.Array | None:
 
 
 def _keep_if_lossless(numbers: pa.Array | None, texts: pa.Array, lossy: str) -> pa.Array | None:
-    """Returns the numbers if they preserve their text, else None."""
+    """Returns ``numbers``, or None if any source string matches the ``lossy`` pattern."""
     if numbers is None or pc.any(pc.match_substring_regex(texts, lossy)).as_py():
         return None
     return numbers
@@ -68,7 +68,7 @@ INFERRED = (*_KINDS, pa.null())
 
 @dataclass(slots=True)
 class TypeInference:
-    """The types that fit all values of a column seen so far."""
+    """Infers a column's type incrementally from batches of strings."""
 
     fitting: list[pa.DataType] = field(default_factory=lambda: list(_KINDS))
     is_empty: bool = True
@@ -119,7 +119,7 @@ _TYPES = {
 
 
 def natural_type(arrow: pa.DataType) -> tuple[DType | None, str]:
-    """The logical type for an Arrow type, or None and the reason."""
+    """Maps an Arrow type to a logical type. Returns (None, reason) if it is unsupported."""
     kind = kind_of(arrow.value_type if pa.types.is_dictionary(arrow) else arrow)
     if kind == "decimal":
         return ("int" if arrow.scale <= 0 else "float"), ""
@@ -131,7 +131,7 @@ def natural_type(arrow: pa.DataType) -> tuple[DType | None, str]:
 
 
 def is_local(arrow: pa.DataType) -> bool:
-    """Whether the type is a date, or a time without a time zone."""
+    """Checks whether the type is a date or a naive timestamp."""
     return kind_of(arrow) in ("day", "local time")
 
 
@@ -147,9 +147,9 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
     texts = values.cast(pa.string())
     inference = TypeInference()
     inference.see(column, texts)
-    natural, why = natural_type(inference.type)
+    natural, reason = natural_type(inference.type)
     if natural not in ("str", "time") or pc.all(pc.match_substring_regex(texts, r"^\d*$")).as_py():
-        return natural, why
+        return natural, reason
     for dtype, read in (("float", parse_floats), ("time", times_from_text)):
         # Ids may look like numbers, but must stay strings.
         if dtype == "float" and pc.any(pc.match_substring_regex(texts, CODES)).as_py():
@@ -168,6 +168,6 @@ def _array(column: Column, values: list[Any]) -> pa.Array:
     try:
         return pa.array(values)
     except OverflowError:
-        raise column.refused(" has integers beyond 64 bits", "Write them in quotes.") from None
+        raise column.refused(" has integers beyond 64 bits", "Store them as strings.") from None
     except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
         raise column.refused(f" mixes types: {error}", "Use one type.") from None

@@ -1,4 +1,4 @@
-"""Parses numbers and booleans in text, as spreadsheets and databases write them.
+"""Parses numbers and booleans in common spreadsheet and database formats.
 
 Ambiguous numbers are rejected: 1,280 may mean 1280 or 1.28 unless the decimal separator is known.
 """
@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from tondo.features.reading.column import UNCLEAR, Column
 
 MISSING = pa.array(["", "NA", "N/A", "n/a", "null", "NULL", "None", "\\N", "#N/A"])
-"""Text for missing numbers, booleans and times. In text columns these are ordinary words."""
+"""Strings that are read as null in numeric, boolean and timestamp columns only."""
 PLACEHOLDERS = frozenset(
     {"-", "--", "---", "\u2013", "\u2014", "?", "??", ".", "..", "...", "n/a", "n.a.", "n/d"}
     | {"#n/a", "#div/0!", "#value!", "#ref!", "#name?", "#num!", "#null!", "#error!", "\\n"}
@@ -80,7 +80,7 @@ _WHOLE = {
 
 
 def strict_cast(texts: pa.Array, kind: pa.DataType) -> pa.Array | None:
-    """Converts text by Arrow's own rules, or returns None if a value does not fit.
+    """Casts strings with Arrow's parser. Returns None if any value is invalid.
 
     Arrow creates an error message for every value that does not fit, which is slow, so the first
     rows are tried separately.
@@ -122,7 +122,7 @@ def _strip_units(texts: Iterable[str]) -> list[str]:
 
 
 def unit_of(text: str) -> str:
-    """The currency or unit that is written beside a number, or ""."""
+    """Returns a number's currency or unit symbol, or "" if it has none."""
     match = WITH_UNIT.fullmatch(text)
     return (match and (match["before"] or match["after"])) or ""
 
@@ -159,7 +159,7 @@ def _count_possible_thousands(texts: pa.Array) -> int:
 
 
 def parse_ints(column: Column, texts: pa.Array) -> pa.Array:
-    """Parses whole numbers; 2.0 is accepted."""
+    """Parses integers, including integral values such as 2.0."""
     if (numbers := strict_cast(texts, pa.int64())) is not None:
         # Arrow also reads hexadecimal numbers, and lets those from 2^63 on wrap around.
         has_wrapped = pc.and_(pc.less(numbers, 0), pc.starts_with(texts, "0"))
@@ -178,27 +178,27 @@ def parse_bools(column: Column, texts: pa.Array) -> pa.Array:
 
 
 def tidy(texts: pa.Array) -> pa.Array:
-    """Strips spaces, and replaces text for missing values with null."""
+    """Trims whitespace and replaces missing-value markers with null."""
     return replace_with_null(pc.utf8_trim_whitespace(texts), MISSING)
 
 
 def replace_with_null(texts: pa.Array, words: pa.Array) -> pa.Array:
-    """Replaces some words, such as NA for missing values, with null."""
+    """Replaces every string that appears in ``words`` with null."""
     return pc.if_else(pc.is_in(texts, words), pa.scalar(None, pa.string()), texts)
 
 
 def _parse_numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> pa.Array:
-    sign = "" if column.decimal in (None, UNCLEAR) else column.decimal
-    forms = (_FLOATS if dtype == "float" else _INTS)[sign]
+    separator = "" if column.decimal in (None, UNCLEAR) else column.decimal
+    pattern = (_FLOATS if dtype == "float" else _INTS)[separator]
     numbers = pc.replace_substring(tidy(texts), "\u2212", "-")
     numbers = pc.replace_substring_regex(numbers, _NEGATIVE, r"-\1\2")
-    allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{forms}))$")
+    allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{pattern}))$")
     if column.decimal == UNCLEAR:
         allowed = pc.and_(allowed, pc.invert(_matches(numbers, _AMBIGUOUS)))
     _check(column, texts, pc.or_(allowed, numbers.is_null()), dtype)
-    groups = f"{_GAP}|\\." if sign == "," else f"{_GAP}|,"
+    groups = f"{_GAP}|\\." if separator == "," else f"{_GAP}|,"
     numbers = pc.replace_substring_regex(numbers, groups, "")
-    if sign == ",":
+    if separator == ",":
         numbers = pc.replace_substring(numbers, ",", ".")
     if dtype == "int":
         numbers = pc.replace_substring_regex(numbers, r"^\+|\.0*$", "")
@@ -214,7 +214,7 @@ def _matches(texts: pa.Array, pattern: str) -> pa.Array:
 
 
 def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> None:
-    """Raises BadColumn for the first value that is not allowed, with the option that would help."""
+    """Raises BadColumn for the first invalid value, suggesting a format option if possible."""
     bad = pc.index(allowed, False).as_py()
     if bad < 0:
         return
@@ -228,25 +228,27 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
         hint = "Specify the decimal separator with --decimal , or --decimal ."
         raise column.unclear(bad, f"{text!r} can be read in two ways", hint)
     if candidates:
-        why = (
+        reason = (
             f", as the decimal separator is {column.decimal!r}" if column.decimal in _WHOLE else ""
         )
-        raise column.bad_value(bad, text, f"is not {dtype}{why}", f"Use --decimal {candidates[0]}")
+        raise column.bad_value(
+            bad, text, f"is not {dtype}{reason}", f"Use --decimal {candidates[0]}"
+        )
     if forms and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
-        hint = "If it is negative, write it with a minus sign in front; otherwise, without a sign."
+        hint = "Use a leading minus sign for negative numbers and no sign for positive numbers."
         raise column.bad_value(bad, text, f"is not {dtype}, because its sign is unclear", hint)
     if forms and (unit := unit_of(text)):
         option = json.dumps({column.name: unit}, ensure_ascii=False)
-        hint = f"Write a number without {unit}, or add units={option} to the source if all have it."
+        hint = f"Remove {unit}, or add units={option} to the source if all values use this unit."
         raise column.bad_value(bad, text, f"is not {dtype}", hint)
     raise column.bad_value(bad, text, f"is not {dtype}", HINTS[dtype])
 
 
 HINTS = {
-    "bool": "Write true or false; leave the field empty for null.",
-    "float": "Write a number such as 1.5, or NaN; leave the field empty for null.",
+    "bool": "Use true or false, or leave the field empty for null.",
+    "float": "Use a number such as 1.5 or NaN, or leave the field empty for null.",
     "int": "Write a whole number below 2^63; leave the field empty for null.",
     "str": "Put the value in quotes.",
-    "time": "Write ISO 8601 with a zone: 2013-01-01T10:00:00Z.",
+    "time": "Use ISO 8601 with a time zone, such as 2013-01-01T10:00:00Z.",
 }
-"""The hint for each type."""
+"""Maps each logical type to the hint shown when parsing fails."""

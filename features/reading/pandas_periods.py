@@ -11,12 +11,12 @@ _EXTENSION = "pandas.period"
 
 
 def with_period_texts(schema: pa.Schema) -> pa.Schema:
-    """The schema with text in place of periods."""
+    """Returns the schema with pandas period fields changed to strings."""
     return pa.schema([pa.field(f.name, pa.string()) if _frequency(f) else f for f in schema])
 
 
 def periods_as_text(batch: pa.RecordBatch) -> pa.RecordBatch:
-    """The rows with text in place of periods."""
+    """Converts a batch's pandas period columns to strings."""
     for index, field in enumerate(batch.schema):
         if frequency := _frequency(field):
             import pandas as pd

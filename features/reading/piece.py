@@ -48,7 +48,7 @@ class Piece:
 
 @dataclass(frozen=True, slots=True)
 class FileReader(ABC):
-    """An open file.
+    """Base class for format-specific file readers.
 
     ``names`` are its columns, with nested objects flattened (address.city); ``top`` are its
     top-level columns. For JSON, these are the columns of the first rows. ``schema`` has the types
@@ -64,4 +64,4 @@ class FileReader(ABC):
 
     @abstractmethod
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """Reads the rows with these columns; ``groups`` selects row groups of a Parquet file."""
+        """Yields the named columns in batches. ``groups`` selects Parquet row groups."""

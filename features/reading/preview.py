@@ -34,7 +34,7 @@ _SEPARATORS = {"\t": "tabs", ",": "commas", ";": "semicolons", "|": "bars"}
 
 @dataclass(frozen=True, slots=True)
 class PreviewColumn:
-    """A column as it would be read.
+    """A column's type and sample values in a file preview.
 
     ``type`` is None if the type is unclear or the column would be skipped; ``why`` and ``hint``
     explain it. ``values`` are from the first rows, unconverted if there is no type. ``rule`` is a
@@ -51,7 +51,7 @@ class PreviewColumn:
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """A description of the file's form, and its columns."""
+    """A file's detected format and column previews."""
 
     form: str
     columns: Sequence[PreviewColumn]
@@ -60,7 +60,7 @@ class Preview:
 def preview(
     file: DataFile, format: Format, schema: Mapping[str, DType] | None = None, rows: int = 3
 ) -> Preview:
-    """Reads the beginning of a file, with the types of ``schema`` or with inferred ones."""
+    """Previews a file's first rows. Types are inferred unless ``schema`` is passed."""
     reader, declared = open_file(file, format, schema or {}), schema or {}
     duplicates = duplicate_names(reader.names)
     names = [name for name in reader.names if name and name not in duplicates]
@@ -81,8 +81,8 @@ def preview(
         PreviewColumn(name, None, [], "duplicate column in the file") for name in duplicates if name
     ]
     missing = set(declared).difference(declared_names.values(), duplicates, file.folders)
-    why = "not found in the file"
-    columns += [PreviewColumn(name, None, [], why) for name in declared if name in missing]
+    reason = "not found in the file"
+    columns += [PreviewColumn(name, None, [], reason) for name in declared if name in missing]
     remarks = [text.removeprefix(f"{file.name}: ") for text in piece.remarks] if piece else []
     return Preview(", ".join([*_describe_format(file, reader), *remarks]), columns)
 
@@ -91,14 +91,14 @@ def _preview_column(
     column: Column, values: Any, declared: DType | None, rows: int
 ) -> PreviewColumn:
     try:
-        dtype, why = (declared, "") if declared else suggested_type(column, values)
+        dtype, reason = (declared, "") if declared else suggested_type(column, values)
         typed_values = values if dtype is None else cast_column(column, values, dtype)
     except BadColumn as error:
-        why = error.what.removeprefix(str(column)).lstrip(",: ")
-        return PreviewColumn(column.name, None, _to_list(values[:rows]), why, error.hint)
+        reason = error.what.removeprefix(str(column)).lstrip(",: ")
+        return PreviewColumn(column.name, None, _to_list(values[:rows]), reason, error.hint)
     rule = _suggest_rule(typed_values) if dtype and not declared else ""
     return PreviewColumn(
-        column.name, dtype, _to_list(typed_values[:rows]), "" if dtype else why, rule=rule
+        column.name, dtype, _to_list(typed_values[:rows]), "" if dtype else reason, rule=rule
     )
 
 
@@ -125,7 +125,7 @@ def _to_list(values: Any) -> list[Any]:
 
 
 def _describe_format(file: DataFile, reader: FileReader) -> Iterator[str]:
-    """The detected properties of the file, in a few words each."""
+    """Yields short descriptions of the file's type, encoding and layout."""
     yield file.path.suffix.lstrip(".").lower() if file.compression is None else file.kind
     if isinstance(reader, DelimitedRows):
         yield reader.encoding.upper()
@@ -141,7 +141,7 @@ def _describe_format(file: DataFile, reader: FileReader) -> Iterator[str]:
 
 
 def suggested_schema(columns: Sequence[PreviewColumn]) -> str:
-    """The suggested schema as Python source. Columns whose type is unclear are comments."""
+    """Generates a ``schema=`` snippet. Columns of unknown type are commented out."""
     lines = [
         f'    "{_name(column)}": {python_type(column.type)},'
         if column.type
@@ -152,7 +152,7 @@ def suggested_schema(columns: Sequence[PreviewColumn]) -> str:
 
 
 def suggested_rules(columns: Sequence[PreviewColumn]) -> str:
-    """The suggested rules for the rows as Python source; "" if there is none."""
+    """Generates an ``expect=`` snippet, or "" if there are no rules to suggest."""
     rules = {_name(column): column.rule for column in columns if column.rule}
     lines = [f'    "{name}": f.col("{name}"){rule},' for name, rule in rules.items()]
     return "\n".join(["expect={", *lines, "}"]) if lines else ""
@@ -166,5 +166,5 @@ def python_type(dtype: DType) -> str:
 
 
 def _name(column: PreviewColumn) -> str:
-    """A column name for a definition, such as order_id for ``Order ID``."""
+    """Returns the column name to use in a schema, such as order_id for ``Order ID``."""
     return column.name if _NAME.fullmatch(column.name) else normalize_name(column.name)

@@ -58,10 +58,12 @@ class _Scanner:
         self._warnings: dict[str, tuple[int, int]] = {}
 
     def scan(self, block: str) -> None:
-        """Reads the next lines. Raises BadInput if a stray quote has joined some of them."""
-        at = 0 if self._value or '"' in block else len(block)
-        while at < len(block):
-            at = self._read_value(block, at, self._value) if self._value else self._skip(block, at)
+        """Scans a block of lines. Raises BadInput if a stray quote merges rows."""
+        pos = 0 if self._value or '"' in block else len(block)
+        while pos < len(block):
+            pos = (
+                self._read_value(block, pos, self._value) if self._value else self._skip(block, pos)
+            )
         self._line_at(block, len(block))
         self._counted = 0
 
@@ -70,32 +72,32 @@ class _Scanner:
         if self._value:
             raise BadInput(
                 f"{self._name}, line {self._value.line}: a quote is never closed",
-                f"Close it, or check that the file was written completely. {_HINT}",
+                f"Add the closing quote, or check that the file was written completely. {_HINT}",
             )
         return tuple(
             f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: {what}. {_HINT}"
             for what, (line, count) in self._warnings.items()
         )
 
-    def _skip(self, block: str, at: int) -> int:
-        """Moves past the next quote that needs a closer look, which may open a value."""
-        at = start = _match_end(self._ordinary, block, at)
+    def _skip(self, block: str, pos: int) -> int:
+        """Skips ordinary text and returns the offset after the next possible opening quote."""
+        pos = start = _match_end(self._ordinary, block, pos)
         while self._layout.spaced and start and block[start - 1] == " ":
             start -= 1
-        if block.startswith('"', at) and block[start - 1 : start] in self._field_starts:
-            self._value = _QuotedValue(self._line_at(block, at))
-        return at + 1
+        if block.startswith('"', pos) and block[start - 1 : start] in self._field_starts:
+            self._value = _QuotedValue(self._line_at(block, pos))
+        return pos + 1
 
     @property
     def _field_starts(self) -> tuple[str, ...]:
         return "", "\r", "\n", self._layout.separator
 
-    def _read_value(self, block: str, at: int, value: _QuotedValue) -> int:
+    def _read_value(self, block: str, pos: int, value: _QuotedValue) -> int:
         """Moves past the closing quote, or to the end of the block."""
-        end = _match_end(self._inside, block, at)
-        value.breaks += len(_BREAKS.findall(block, at, end))
-        value.breaks -= at == 0 and block[0] in "\r\n"  # blank lines continue the previous break
-        value.separators += block.count(self._layout.separator, at, end)
+        end = _match_end(self._inside, block, pos)
+        value.breaks += len(_BREAKS.findall(block, pos, end))
+        value.breaks -= pos == 0 and block[0] in "\r\n"  # blank lines continue the previous break
+        value.separators += block.count(self._layout.separator, pos, end)
         if not block.startswith('"', end):
             return len(block)
         self._value, line = None, self._line_at(block, end)
@@ -106,7 +108,7 @@ class _Scanner:
             raise BadInput(
                 f"{self._name}, line {value.line}: a quote is not closed before the next one, "
                 f"in line {line}",
-                f"Close it. {_HINT}",
+                f"Add the closing quote. {_HINT}",
             )
         elif line > self._layout.lines:
             self._warn(value, "text follows a closing quote, so the quotes are dropped")
@@ -116,15 +118,15 @@ class _Scanner:
         line, count = self._warnings.get(what, (value.line, 0))
         self._warnings[what] = line, count + 1
 
-    def _line_at(self, block: str, at: int) -> int:
+    def _line_at(self, block: str, pos: int) -> int:
         """Returns the line number at an offset. Offsets must not decrease between calls."""
-        text, self._counted = block[self._counted : at], at
+        text, self._counted = block[self._counted : pos], pos
         self._line += text.count("\n")
         if "\r" in text:
             self._line += text.count("\r") - text.count("\r\n")
         return self._line
 
 
-def _match_end(pattern: re.Pattern[str], text: str, at: int) -> int:
-    match = pattern.match(text, at)
-    return match.end() if match else at
+def _match_end(pattern: re.Pattern[str], text: str, pos: int) -> int:
+    match = pattern.match(text, pos)
+    return match.end() if match else pos

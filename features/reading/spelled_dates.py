@@ -112,7 +112,7 @@ def date_of_digits(number: int, order: str) -> str:
 
 
 def is_month(word: str) -> bool:
-    """Whether a word in lower case is the name of a month, or its abbreviation."""
+    """Checks whether a lowercase word is a month name or abbreviation."""
     return word in _MONTHS
 
 

@@ -32,7 +32,7 @@ class _CompactFormat:
     first_year: int = 1900
 
     def read(self, numbers: Integers) -> tuple[Integers, Mask]:
-        """The local times in µs, and which of them are valid."""
+        """Parses numbers in this format. Returns naive timestamps (µs) and a validity mask."""
         digits, year_digits = len(self.name), self.name.count("Y")
         year, rest = np.divmod(numbers, 10 ** (digits - year_digits))
         if year_digits == 2:
@@ -63,10 +63,10 @@ _FORMS = (
 
 
 def are_stamps(numbers: pa.Array) -> pa.Array:
-    """Marks the numbers that match the majority's compact time format, if there is one."""
-    whole = _to_integers(numbers)
-    forms = _likely_forms(whole)
-    return pa.array(forms[0].read(whole)[1] if forms else np.zeros(len(whole), np.bool_))
+    """Returns a mask of the numbers that match the dominant compact timestamp format."""
+    integers = _to_integers(numbers)
+    forms = _likely_forms(integers)
+    return pa.array(forms[0].read(integers)[1] if forms else np.zeros(len(integers), np.bool_))
 
 
 def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
@@ -74,26 +74,28 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
 
     Raises Unclear if the format does not say how to read them, and BadColumn for an invalid one.
     """
-    whole = _to_integers(numbers)
-    if not (forms := _likely_forms(whole)):
+    integers = _to_integers(numbers)
+    if not (forms := _likely_forms(integers)):
         return None
     form, is_null = forms[0], numbers.is_null().to_numpy(zero_copy_only=False)
-    micros, is_valid = form.read(whole)
+    micros, is_valid = form.read(integers)
     unit_hint = f" If they are Unix timestamps, use --times {form.unit}." if form.unit else ""
     if len(bad := np.flatnonzero(~is_valid & ~is_null)):
-        why, hint = (
+        reason, hint = (
             f"does not match the format of the other times ({form.name})",
-            f"Correct it.{unit_hint}",
+            f"Correct the value.{unit_hint}",
         )
-        raise column.bad_value(int(bad[0]), numbers[bad[0]].as_py(), why, hint)
+        raise column.bad_value(int(bad[0]), numbers[bad[0]].as_py(), reason, hint)
     row = int(np.argmax(is_valid))
-    if pa.types.is_floating(numbers.type) and whole[row] > _MAX_EXACT_INT:
-        why = "has lost its last digits, because it is stored as a float"
-        raise column.bad_value(row, int(whole[row]), why, "Store the column as text or integers.")
+    if pa.types.is_floating(numbers.type) and integers[row] > _MAX_EXACT_INT:
+        reason = "has lost its last digits, because it is stored as a float"
+        raise column.bad_value(
+            row, int(integers[row]), reason, "Store the column as text or integers."
+        )
     if len(forms) > 1:
-        why = f"{whole[row]} can be read as {form.name} or as {forms[1].name}"
+        reason = f"{integers[row]} can be read as {form.name} or as {forms[1].name}"
         raise column.unclear(
-            row, why, f"If they are dates, write them like 2025-03-01T12:30.{unit_hint}"
+            row, reason, f"If they are dates, format them as 2025-03-01T12:30.{unit_hint}"
         )
     is_decided = form.is_evident or column.format.dates == "year-first"
     if not is_decided or column.format.zone is None:
@@ -101,12 +103,12 @@ def parse_compact_times(column: Column, numbers: pa.Array) -> pa.Array | None:
         options += [] if column.format.zone else ["their zone, such as --times UTC"]
         caveat = "but may be a Unix timestamp" if form.unit else "without a time zone"
         hint = f"To read them as {form.name}, add {' and '.join(options)}.{unit_hint}"
-        raise column.unclear(row, f"{whole[row]} looks like {form.name}, {caveat}", hint)
+        raise column.unclear(row, f"{integers[row]} looks like {form.name}, {caveat}", hint)
     return pa.array(micros, pa.timestamp("us"), mask=is_null)
 
 
 def _to_integers(numbers: pa.Array) -> Integers:
-    """The numbers as integers; 0 for those that are missing, fractional or too large."""
+    """Converts numbers to int64, using 0 for null, fractional or out-of-range values."""
     values = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
     if values.dtype.kind == "f":
         values = np.where((np.floor(values) == values) & (np.abs(values) < 1e18), values, 0)

@@ -60,7 +60,7 @@ def read_pieces(
 
 @dataclass(frozen=True, slots=True)
 class TypedRows:
-    """The rows of a file, in the types of a schema.
+    """Reads a file and casts its rows to a declared schema.
 
     ``names`` maps the schema's columns to their names in the file; missing columns are null.
     ``remarks`` is filled while the rows are read.
@@ -75,7 +75,7 @@ class TypedRows:
 
     @classmethod
     def of(cls, file: DataFile, schema: Mapping[str, DType], format: Format) -> TypedRows:
-        """Opens the file, and finds the schema's columns in it and in its folders."""
+        """Opens a file and matches its columns to the schema."""
         reader = open_file(file, format, schema)
         names = [name for name in schema if not name.startswith("__")]  # skip internal columns
         return cls(file, reader, schema, format, match_columns(file.name, names, reader.names))
@@ -88,7 +88,7 @@ class TypedRows:
 
     @property
     def others(self) -> Sequence[str]:
-        """The file's columns that the schema does not have."""
+        """The file columns that are not declared in the schema."""
         used = {"", *self.names.values()}
         return [name for name in self.reader.names if not (name in used or is_index(name))]
 
@@ -130,7 +130,7 @@ def cast_piece(
 
 
 def _compare_with_folder(column: Column, values: pa.Array, text: str | None, dtype: DType) -> None:
-    """Counts the rows that contradict a folder such as country=de; the file's values are used."""
+    """Records a warning for rows that differ from the file's partition value."""
     # A folder may well name only the day of the times in it.
     if text is None or dtype not in ("str", "int", "bool"):
         return
@@ -187,7 +187,7 @@ class WholeFiles:
             schema = pa.unify_schemas([*schemas, pa.schema(folders)], promote_options="permissive")
         except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
             raise BadInput(
-                f"the files have incompatible schemas: {error}", "Load them separately."
+                f"the files have incompatible schemas: {error}", "Load each file separately."
             ) from None
         return cls(readers, needed, format, schema, Remarks() if remarks is None else remarks)
 
@@ -226,13 +226,13 @@ class WholeFiles:
 
 
 def _names(reader: FileReader, needed: Mapping[str, DType]) -> dict[str, str]:
-    """Maps the names of the resulting columns to those in the file.
+    """Maps output column names to file column names.
 
     Raises BadInput if two columns have the same name.
     """
     names = [name for name in reader.top if name]
     for duplicate in duplicate_names(names):
-        raise BadInput(f"{reader.file.name} has two columns {duplicate!r}", "Rename one of them.")
+        raise BadInput(f"{reader.file.name} has two columns {duplicate!r}", "Rename one column.")
     parts = [name for name in needed if name in reader.names and name not in names]
     in_file = match_columns(reader.file.name, needed, [*names, *parts])
     renamed = {header: name for name, header in in_file.items()}
@@ -290,7 +290,7 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
             except OverflowError:
                 raise BadInput(
                     f"{reader.file.name}, column {name!r} has integers beyond 64 bits",
-                    "Write them in quotes, or remove the column.",
+                    "Store them as strings, or remove the column.",
                 ) from None
             except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
                 raise BadInput(

@@ -27,7 +27,7 @@ def check_files_are_current(
     folders: Iterable[PurePosixPath],
     scheme: str = "",
 ) -> None:
-    """Raises BadInput if one of the folders is a table whose rows may differ from the files'.
+    """Raises BadInput if any file may be a stale part of a Delta, Iceberg or Hudi table.
 
     ``scheme``, such as ``s3://``, turns a path on the storage into an address.
     """
@@ -57,7 +57,7 @@ def _stale_files_error(address: str, kind: str, reader: str | None) -> BadInput:
 
 
 def _list_file_names(storage: FileSystem, folder: PurePosixPath) -> list[str]:
-    """The names of the files in a folder; none if it does not exist or cannot be listed."""
+    """Lists a folder's file names. Returns [] if the folder is missing or unreadable."""
     try:
         entries = storage.get_file_info(FileSelector(str(folder), allow_not_found=True))
     except OSError:  # a reader may have no permission for the folders above its data

@@ -65,7 +65,7 @@ _EARLIEST, _LATEST = 100_000_000, 4_200_000_000
 
 
 def times_from_text(column: Column, texts: pa.Array) -> pa.Array:
-    """Parses ISO 8601, dates with the names of months or in the format's order, and numbers."""
+    """Parses timestamps from ISO 8601, localized date or numeric strings."""
     check_utc_offsets(column, texts)
     if (instants := strict_cast(texts, UTC)) is not None:
         return instants
@@ -131,7 +131,7 @@ def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
     texts = pa.array(dates, pa.string()).take(distinct.indices)
     if (local := strict_cast(texts, LOCAL)) is None:
         bad = column.first_bad(texts, lambda some: pc.cast(some, LOCAL))
-        hint = f"Check --dates {order}, or write times like 2025-01-31."
+        hint = f"Check --dates {order}, or format dates as 2025-01-31."
         raise column.bad_value(bad, numbers[bad].as_py(), "is not a date", hint)
     if order != MONTHS:
         what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
@@ -140,11 +140,11 @@ def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
 
 
 def _from_serials(column: Column, numbers: pa.Array) -> pa.Array:
-    """Converts a spreadsheet's day numbers to the nearest second, as their digits are limited."""
+    """Converts spreadsheet serial dates to timestamps, rounded to the nearest second."""
     fits = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
     if (bad := pc.index(fits, False).as_py()) >= 0:
         why = "is not a valid spreadsheet serial date"
-        raise column.bad_value(bad, numbers[bad].as_py(), why, "Leave it empty if it is not known.")
+        raise column.bad_value(bad, numbers[bad].as_py(), why, "Leave unknown dates empty.")
     days = pc.subtract(numbers.cast(pa.float64()), _SERIAL_OF_1970)
     seconds = pc.round(pc.multiply(days, 86_400)).cast(pa.int64())
     return times_from_local(column, seconds.cast(pa.timestamp("s")))
@@ -162,9 +162,9 @@ def clamp_to_calendar(column: Column, times: pa.Array) -> pa.Array:
     fits = pc.and_(pc.greater(numbers, _FIRST - day), pc.less(numbers, _LAST + day))
     if (bad := pc.index(fits, False).as_py()) >= 0:
         raise column.row_error(bad, "the time is not in the years 1 to 9999", _CALENDAR_HINT)
-    moved = pc.or_(pc.less(numbers, _FIRST), pc.greater(numbers, _LAST))
+    is_clamped = pc.or_(pc.less(numbers, _FIRST), pc.greater(numbers, _LAST))
     what = "times beyond the years 1 to 9999; the nearest valid time was used"
-    column.remarks.add(f"column {column.name!r} has {what}", pc.sum(moved).as_py())
+    column.remarks.add(f"column {column.name!r} has {what}", pc.sum(is_clamped).as_py())
     nearest = pc.if_else(pc.less(numbers, _FIRST), _FIRST, numbers)
     return pc.if_else(pc.greater(numbers, _LAST), _LAST, nearest).cast(UTC)
 
@@ -183,7 +183,7 @@ def times_from_dates(column: Column, dates: pa.Array) -> pa.Array:
 def times_from_local(
     column: Column, local: pa.Array, what: str = "times without a time zone"
 ) -> pa.Array:
-    """Converts local times in the format's time zone. Raises Unclear if it is not set."""
+    """Converts naive timestamps to UTC. Raises Unclear if no time zone is configured."""
     zone = column.format.zone
     if zone is None:
         raise column.unclear(None, what, _ZONE_HINT)
@@ -194,12 +194,12 @@ def times_from_local(
     later = pc.assume_timezone(naive, zone, ambiguous="latest", nonexistent="latest")
     ambiguous = pc.sum(pc.not_equal(times, later)).as_py() or 0
     skipped = pc.sum(pc.not_equal(pc.local_timestamp(times), naive)).as_py() or 0
-    for why, moment, rows in (
+    for reason, choice, rows in (
         ("occurred twice, because clocks went back", "earlier", ambiguous),
         ("never occurred, because clocks went forward", "next", skipped),
     ):
-        prefix = f"column {column.name!r} has local times that {why}"
-        column.remarks.add(f"{prefix}; the {moment} time was used", rows)
+        prefix = f"column {column.name!r} has local times that {reason}"
+        column.remarks.add(f"{prefix}; the {choice} time was used", rows)
     is_far = pc.fill_null(pc.greater_equal(naive, _FAR_FUTURE), False)
     if pc.any(is_far).as_py():
         far = _localize_far_future(naive.filter(is_far), zone, is_far)
@@ -210,12 +210,12 @@ def times_from_local(
 def _localize_far_future(naive: pa.Array, zone: str, mask: pa.Array) -> pa.Array:
     """Converts local times after 2037, for which Arrow ignores daylight saving time."""
     times = naive.dictionary_encode()
-    clock = ZoneInfo(zone)
+    tz = ZoneInfo(zone)
     offsets = pa.array(
-        [clock.utcoffset(time) for time in times.dictionary.to_pylist()], pa.duration("us")
+        [tz.utcoffset(time) for time in times.dictionary.to_pylist()], pa.duration("us")
     )
-    moments = pc.subtract(times.dictionary, offsets).take(times.indices).cast(UTC)
-    return pc.replace_with_mask(pa.nulls(len(mask), UTC), mask, moments)
+    timestamps = pc.subtract(times.dictionary, offsets).take(times.indices).cast(UTC)
+    return pc.replace_with_mask(pa.nulls(len(mask), UTC), mask, timestamps)
 
 
 def _parse_compact(numbers: pa.Array) -> pa.Array | None:
@@ -230,7 +230,7 @@ def _parse_compact(numbers: pa.Array) -> pa.Array | None:
 
 
 def _infer_unit(numbers: npt.NDArray[Any]) -> str | None:
-    """The unit in which all numbers are times between 1973 and 2103, if there is one."""
+    """Returns the unit that puts all timestamps between 1973 and 2103, or None."""
     if not len(numbers):
         return "s"
     low, high = numbers.min(), numbers.max()
@@ -247,33 +247,33 @@ def _parse_by_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Arra
         plain = _normalize_dates(column, plain, parts["year"].is_null())
         parts = _parts(plain, column.format.dates)
     local, zones = _build_local_times(column, texts, plain, parts), parts["zone"]
-    zoned = _subtract_offsets(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
-    bare = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
-    if bare.null_count == len(bare):
-        return zoned
+    aware = _subtract_offsets(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
+    naive = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
+    if naive.null_count == len(naive):
+        return aware
     if column.format.zone is None:
-        bad = pc.index(bare.is_valid(), True).as_py()
+        bad = pc.index(naive.is_valid(), True).as_py()
         raise column.unclear(bad, f"{texts[bad].as_py()!r} has no time zone", _ZONE_HINT)
-    return pc.coalesce(times_from_local(column, bare), zoned)
+    return pc.coalesce(times_from_local(column, naive), aware)
 
 
 def _normalize_dates(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array:
     """Normalizes the dates that failed to parse, such as 1 Jun 2026."""
     spellings: dict[str, str | None] = {}
-    assumed = 0
+    short_years = 0
     counts = texts.filter(is_unread).drop_null().value_counts()
     for text, count in zip(*(part.to_pylist() for part in counts.flatten()), strict=True):
         spellings[text], is_short = normalize_date(text, column.format.dates)
-        assumed += count * is_short
+        short_years += count * is_short
         if spellings[text] == text:
             break  # this value fails the column, so the rest don't matter
     what = f"two-digit years, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
-    column.remarks.add(f"column {column.name!r} has {what}", assumed)
+    column.remarks.add(f"column {column.name!r} has {what}", short_years)
     return replace_values(texts, spellings)
 
 
 def _parts(texts: pa.Array, dates: str | None) -> Parts:
-    """The parts of each time as text: year, month, day and so on; null for other text."""
+    """Extracts the year, month, day and other fields. Non-matching strings yield nulls."""
     parts = pc.extract_regex(texts, _FORMS[None])
     by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
     if dates is None or dates not in _FORMS:
@@ -307,7 +307,7 @@ def _build_local_times(column: Column, texts: pa.Array, plain: pa.Array, parts: 
 
 
 def _hours(parts: Parts) -> pa.Array:
-    """The hours on a 24-hour clock."""
+    """Converts the hour field to 24-hour format."""
     half = pc.utf8_lower(parts["half"])
     if not pc.any(pc.not_equal(half, "")).as_py():
         return parts["hour"]
@@ -326,7 +326,7 @@ def _subtract_offsets(local: pa.Array, zones: pa.Array) -> pa.Array:
 
 
 def _offset(zone: str) -> int:
-    """The UTC offset in µs of +05:30, +0530, +05, Z, UTC or GMT."""
+    """Parses a UTC offset such as +05:30, +0530, +05, Z, UTC or GMT into microseconds."""
     if zone[0] not in "+-":
         return 0
     digits = zone[1:].replace(":", "").ljust(4, "0")

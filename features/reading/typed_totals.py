@@ -1,6 +1,6 @@
 """Warns about total rows in Parquet, Arrow and JSON, such as pandas margins or SQL ROLLUP.
 
-Programs write these files, so every row is loaded. Only the columns that are read are looked at.
+These files are machine-generated, so no rows are skipped. Only requested columns are inspected.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def _floats(column: pa.Array) -> npt.NDArray[np.float64]:
 
 
 def _gaps(column: pa.Array) -> Mask:
-    """Whether each row has no value, or a word such as Total in its place."""
+    """Returns a mask of the values that are missing or are a label such as Total."""
     gaps = column.is_null(nan_is_null=True)
     if column.type == pa.string():
         gaps = pc.or_(gaps, pc.is_in(column, pa.array(["", *LABELS])))
@@ -101,9 +101,10 @@ def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
 
 
 def _margin_row(columns: Sequence[pa.Array]) -> list[int]:
-    """The last row, if its only text is a label that no other row has.
+    """Returns the last row's index if it looks like a pivot table margin, else [].
 
-    The margins of a pivot table are means by default, which the other rows do not determine.
+    Only the label is checked. Margins are means by default, and cannot be recomputed from the other
+    rows.
     """
     texts = [column for column in columns if column.type == pa.string() and column[-1].as_py()]
     is_margin = bool(texts) and all(

@@ -21,7 +21,7 @@ def check_utc_offsets(column: Column, texts: pa.Array) -> None:
     if not _ends_with(texts, f"{_IMPOSSIBLE}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
         return
     if (bad := pc.index(_ends_with(texts, _IMPOSSIBLE), True).as_py()) >= 0:
-        why = "ends in a UTC offset that no time zone has"
+        why = "has an invalid UTC offset"
         raise column.bad_value(bad, texts[bad].as_py(), why, _HINT)
     start, end = pc.extract_regex(texts, rf"{_RANGE}\s*$").drop_null().flatten()
     rising = pc.less(pc.utf8_lpad(start, 5, "0"), end).true_count

@@ -1,4 +1,4 @@
-"""Detects that a column's values change abruptly, as they do with a new unit or new codes."""
+"""Detects abrupt shifts in a column's distribution, such as a change of units or codes."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> ValueCha
             break
         change = measure(*runs)
         drift = max(measure(run[: len(run) // 2], run[len(run) // 2 :]).size for run in runs)
-        chance = np.sqrt(sum(1 / len(run) for run in runs))
+        noise = np.sqrt(sum(1 / len(run) for run in runs))
         # A steady trend moves twice as far between the runs as between their halves.
         if change.size > max(
-            _MIN_CHANGE, _ABRUPT_FACTOR * chance, min(_ABRUPT_FACTOR * drift, drift + 0.6)
+            _MIN_CHANGE, _ABRUPT_FACTOR * noise, min(_ABRUPT_FACTOR * drift, drift + 0.6)
         ):
             return change
     return None
@@ -63,7 +63,7 @@ def _null_rate_change(before: pa.Array, after: pa.Array) -> ValueChange:
 
 
 def _distribution_change(before: pa.Array, after: pa.Array) -> ValueChange:
-    """The Kolmogorov-Smirnov distance."""
+    """Measures the Kolmogorov-Smirnov distance between two numeric samples."""
     old, new = (np.sort(np.asarray(run, np.float64)) for run in (before, after))
     points = np.concatenate([old, new])
     low, high = (np.searchsorted(run, points, "right") / len(run) for run in (old, new))

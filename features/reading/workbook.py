@@ -1,4 +1,4 @@
-"""Reads sheets of Excel and OpenDocument workbooks, with the text that a CSV export would have."""
+"""Reads Excel and OpenDocument sheets, formatting cells as a CSV export would."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class SheetRows(TextTableReader):
         return cls(file, layout.names, layout.names, layout=layout, sheet=sheet, masks=masks)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """Reads all rows at once: a sheet has at most a million."""
+        """Yields the whole sheet as one batch, since sheets have at most about a million rows."""
         all_rows = _read_rows(self.file, self.sheet, self.layout.decimal or ".", self.masks)
         rows = list(itertools.islice(all_rows, self.layout.lines, None))
         indices = range(len(self.names))
@@ -105,7 +105,7 @@ class SheetRows(TextTableReader):
 
 
 def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
-    """The named sheet, or the only one with rows."""
+    """Returns the name of the sheet to read, defaulting to the only non-empty sheet."""
     with _open_workbook(file) as book:
         names: list[str] = list(book.sheet_names)
         if sheet_name in names:
@@ -124,7 +124,7 @@ def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
 
 
 def _read_rows(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterator[list[str]]:
-    """The rows of a sheet as text, padded to the width of the sheet."""
+    """Yields a sheet's rows as equal-length lists of strings."""
     with _open_workbook(file) as book:
         rows = book.get_sheet_by_name(sheet).to_python(skip_empty_area=False)
         for number, row in enumerate(rows):
@@ -141,7 +141,9 @@ def _open_workbook(file: DataFile) -> Iterator[CalamineWorkbook]:
         with CalamineWorkbook.from_path(str(file.path)) as book:
             yield book
     except CalamineError as error:
-        raise BadInput(f"{file.name} is not a workbook: {error}", "Save it again.") from None
+        raise BadInput(
+            f"{file.name} is not a workbook: {error}", "Re-export it as .xlsx."
+        ) from None
 
 
 def _format_cell(value: Any, decimal: str) -> str:

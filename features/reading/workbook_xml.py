@@ -79,7 +79,7 @@ def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
 
 
 def _styled_numbers(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
-    """The row, column and style of each number."""
+    """Yields (row, column, style index) for each styled numeric cell."""
     for cell in _cells(book, sheet):
         if cell.get("t", "n") == "n" and cell.get("s"):
             yield *_position(cell), int(cell.get("s", ""))
@@ -95,7 +95,7 @@ def _cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
 
 
 def _position(cell: ElementTree.Element) -> tuple[int, int]:
-    """The row and column of a cell, from 0."""
+    """Returns a cell's zero-based row and column."""
     name = cell.get("r", "")
     letters = name.rstrip("0123456789")
     column = 0
@@ -115,9 +115,10 @@ def _sheet_path(book: ZipFile, sheet: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class LostCell:
-    """A cell that is read as empty or 0 although it is not; ``row`` and ``column`` count from 0.
+    """An error cell or uncalculated formula, which calamine reads as empty or 0.
 
-    ``error`` is a text such as #DIV/0!, or None for a formula whose result was never calculated.
+    ``row`` and ``column`` are zero-based. ``error`` is a code such as #DIV/0!, or None for an
+    uncalculated formula.
     """
 
     name: str
