@@ -1,4 +1,4 @@
-"""Durations: numbers of microseconds that keep track of their unit in arithmetic."""
+"""Durations in microseconds that preserve their unit through arithmetic."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ HOUR = 60 * MINUTE
 DAY = 24 * HOUR
 FOREVER = 1 << 63
 CALENDAR = 3_652_059 * DAY
-"""The years 1 to 9999: the longest duration allowed."""
+"""The maximum duration, which spans the years 1 to 9999."""
 _MIN_TIMESTAMP = 10**14
-"""In a sum with a duration, a plain number this large is a timestamp (after 1973)."""
+"""A number at least this large (1973 in µs) is treated as a timestamp in sums."""
 
 _Operation = Callable[[Any, Any], Any]
 
@@ -34,7 +34,7 @@ def plain(number: Any) -> Any:
 
 
 def without_float_noise(length: Any) -> Any:
-    """Rounds ``hours(1) * 1.1``, which is 3960000000.0000005, so that it equals 66 minutes."""
+    """Removes floating-point error, so that ``hours(1) * 1.1`` equals ``minutes(66)``."""
     if isinstance(length, float) and is_multiple(abs(length), 1):
         return float(round(length))
     return length
@@ -82,8 +82,8 @@ def _with_scaled_unit(result: Any, length: Any, divisor: float) -> Any:
 
 def is_multiple(number: float, of: float) -> bool:
     """Returns whether ``number`` is a positive multiple of ``of``, ignoring rounding errors."""
-    times = number / of
-    return 0.5 < times < math.inf and math.isclose(times, round(times), rel_tol=1e-13)
+    ratio = number / of
+    return 0.5 < ratio < math.inf and math.isclose(ratio, round(ratio), rel_tol=1e-13)
 
 
 def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]:
@@ -117,7 +117,7 @@ def _apply_without_unit(operation: _Operation, a: Any, b: Any) -> Any:
 
 
 class _Arithmetic:
-    """Operators that give the same numbers as on plain numbers, and keep track of the unit."""
+    """A mixin with numeric operators that preserve the duration's unit."""
 
     __slots__ = ()
     __array_priority__ = -1.0  # above NumPy's scalars, which would drop the unit; below its arrays
@@ -165,12 +165,12 @@ class _Arithmetic:
 
 
 class Duration(_Arithmetic, int):
-    """A length of time, as ``days(7)`` returns it: an ``int`` of microseconds.
+    """A duration, such as ``days(7)``, stored as an ``int`` of microseconds.
 
-    In expressions it takes the unit of what it is combined with, so that
-    ``query_time() - ref("last") < days(7)`` means what it says. Sums, multiples and parts of
-    durations are durations, and the ratio of two is a plain number. Put a float on the right, as
-    in ``days(1) * 1.5``: on the left, Python drops the unit.
+    Expressions convert a duration to the other operand's unit, so ``query_time() - ref("last") <
+    days(7)`` works as expected. Adding or scaling durations returns a duration, and dividing two
+    durations returns a plain number. Put a float factor on the right, as in ``days(1) * 1.5``;
+    otherwise Python drops the unit.
     """
 
     __slots__ = ()
@@ -181,7 +181,7 @@ class Duration(_Arithmetic, int):
 
 
 class ScaledDuration(_Arithmetic, float):
-    """A duration that was divided, or multiplied by a float: a ``float`` of microseconds.
+    """A duration in ``float`` microseconds, produced by division or by a float factor.
 
     ``unit`` is 1,000 after a division by 1,000, which may have been a conversion to milliseconds.
     """
@@ -189,14 +189,17 @@ class ScaledDuration(_Arithmetic, float):
     unit: int
 
     def __new__(cls, value: Any, unit: int = 1) -> ScaledDuration:
-        """A duration of ``value`` µs."""
+        """Creates a duration of ``value`` microseconds."""
         self = float.__new__(cls, value)
         self.unit = unit
         return self
 
 
 class DurationPower(float):
-    """A constant such as ``100 / hours(1)``, which expressions reject: it is per microsecond."""
+    """An inverse or squared duration, such as ``100 / hours(1)``.
+
+    Expressions reject these values because they are implicitly based on microseconds.
+    """
 
     __slots__ = ()
 
@@ -240,7 +243,7 @@ def as_duration(value: Any) -> Any:
         return from_timedelta(value) if isinstance(value, timedelta) else value
     if value.dtype.name.endswith(("Y]", "M]", "64")) or value.item() is None:
         raise DefinitionError(
-            f"{value!r} has no fixed length", "Use, for example, hours(3) or days(30)."
+            f"{value!r} has no fixed length", "Use a duration such as hours(3) or days(30)."
         )
     return Duration(int(value.astype("timedelta64[us]").astype("int64")))
 
@@ -288,13 +291,13 @@ def _length(unit: str, count: Any, size: int) -> Duration:
 
 
 def _numpy_kind(value: Any) -> str:
-    """The type code of a NumPy scalar, such as "m" for a timedelta; empty for other values."""
+    """Returns a NumPy scalar's ``dtype.kind``, or "" for any other value."""
     return str(value.dtype.kind) if getattr(value, "shape", None) == () else ""
 
 
 @cache
 def _register_with_yaml() -> None:
-    """Makes PyYAML write durations as numbers; unlike JSON encoders, it refuses subclasses."""
+    """Registers durations with PyYAML, which cannot serialize numeric subclasses by default."""
     import yaml
 
     for dumper in (yaml.representer.SafeRepresenter, yaml.SafeDumper, yaml.Dumper):

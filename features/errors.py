@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class TondoError(Exception):
-    """Base of every error that the platform raises on purpose.
+    """The base class for all Tondo errors.
 
     The constructor's arguments equal ``args``, so errors can be pickled between processes.
     """
@@ -19,7 +19,7 @@ class TondoError(Exception):
 
 
 class FeatureError(TondoError):
-    """Base of the feature store's errors."""
+    """The base class for feature store errors."""
 
 
 class DefinitionError(FeatureError):
@@ -47,7 +47,7 @@ class QuotaExceeded(TondoError):
 
 
 class Transient(Exception):
-    """Marks a failure that may be due to load or an outage, so that a retry may succeed."""
+    """A mixin for retryable errors, such as those caused by overload or an outage."""
 
 
 class Unavailable(FeatureError, Transient):
@@ -66,9 +66,12 @@ class Unfinished(Unavailable, DamagedData):
 
 
 class ValueStateError(FeatureError):
-    """One value cannot be computed: its state is ``error``, and other values are not affected."""
+    """A single value failed to compute. Only that value's state is set to ``error``."""
 
 
 def is_transient(error: BaseException | None) -> bool:
-    """Whether a retry may succeed. Only the type decides, because messages quote users' text."""
+    """Returns whether an error is retryable.
+
+    Only the exception type is checked, because the message may contain user input.
+    """
     return isinstance(error, Transient | TimeoutError | ConnectionError)

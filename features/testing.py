@@ -6,7 +6,7 @@ from tondo.features.system.clock import Clock
 
 
 class ManualClock(Clock):
-    """A clock that only ``advance`` and ``set`` change. Times are UTC µs."""
+    """A fake clock controlled by ``advance`` and ``set``. Timestamps are UTC microseconds."""
 
     def __init__(self, now: int = 1_383_264_000_000_000) -> None:
         self._now = now

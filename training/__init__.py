@@ -1,4 +1,4 @@
-"""Canvas, models as code: the names that a project's ``model.py`` imports."""
+"""Canvas, the public API for defining models in a project's ``model.py``."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ _NAMES: dict[Any, str] = {
 def check_fields(definition: Any, **overrides: Any) -> None:
     """Raises DefinitionError for a field of the wrong type; for use in ``__post_init__``.
 
-    ``overrides`` replace annotations. None stands for an empty default, such as "" or ().
+    ``overrides`` replace field annotations. None is converted to the default if that is "" or ().
     """
     kind: Any = type(definition)
     annotations = _annotations(kind) | overrides
@@ -49,7 +49,10 @@ def check_fields(definition: Any, **overrides: Any) -> None:
 
 
 def check_argument(owner: str, name: str, value: Any, annotation: Any) -> None:
-    """Raises DefinitionError unless the value has this type. Any collection passes as a tuple."""
+    """Raises DefinitionError if a value does not match its type annotation.
+
+    A tuple annotation accepts any collection.
+    """
     if not _matches(value, annotation):
         raise DefinitionError(
             f"{owner}: {name} cannot be {reprlib.repr(value)} ({type(value).__name__})",

@@ -1,4 +1,4 @@
-"""Content-addressed artifacts: written atomically, verified on every read."""
+"""A content-addressed artifact store with atomic writes and verified reads."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class ArtifactStore(Protocol):
     """Stores files and folders under the digest of their content."""
 
     def put(self, source: Path) -> str:
-        """Stores a file or folder durably and returns its digest. Repeating it has no effect."""
+        """Stores a file or folder durably and returns its digest. This operation is idempotent."""
         ...
 
     def path(self, digest: str) -> Path:
@@ -36,11 +36,11 @@ class ArtifactStore(Protocol):
         ...
 
     def __contains__(self, digest: str) -> bool:
-        """Whether the artifact exists; does not verify it."""
+        """Returns whether the artifact exists, without verifying its content."""
         ...
 
     def digests(self) -> list[str]:
-        """The digests of all artifacts, in any order."""
+        """Returns all artifact digests, in no particular order."""
         ...
 
     def size(self, digest: str) -> int:
@@ -48,7 +48,7 @@ class ArtifactStore(Protocol):
         ...
 
     def remove(self, digest: str, before: int) -> bool:
-        """Deletes an artifact unless it was stored, or stored again, since ``before`` (UTC µs).
+        """Deletes an artifact if it was last stored earlier than ``before`` (UTC µs).
 
         The deletion is atomic. Returns whether the artifact is gone.
         """
@@ -63,7 +63,7 @@ class ArtifactStore(Protocol):
 
 
 class LocalArtifacts(ArtifactStore):
-    """Artifacts in a folder: ``sha256/<2 digits>/<64 digits>``."""
+    """An artifact store on local disk, laid out as ``sha256/<2 digits>/<64 digits>``."""
 
     def __init__(self, root: Path) -> None:
         self._root = root / "sha256"
@@ -206,8 +206,8 @@ def _move(copy: Path, artifact_path: Path) -> None:
 
 def _sync(path: Path) -> None:
     for file in [path] if path.is_file() else files_of(path):
-        with file.open("rb") as opened:
-            os.fsync(opened.fileno())
+        with file.open("rb") as stream:
+            os.fsync(stream.fileno())
     if path.is_dir():
         for folder in (path, *(p for p in path.rglob("*") if p.is_dir())):
             _sync_folder(folder)

@@ -14,14 +14,14 @@ _RELATIVE_BIAS = 0.5
 _MIN_PROBABILITY = 1e-7
 _HINT = (
     "Use them only for ranking, or look for the cause: class weights, sampling, overfitting, or a "
-    "rate that has changed since the training rows."
+    "rate that has changed since the training period."
 )
 
 
 def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     """Yields a warning if test scores are biased, or have a higher log loss than a constant.
 
-    ``scores`` has one probability per row, or one per class, of which ``labels`` are the indexes.
+    ``scores`` has shape (rows,) or (rows, classes). ``labels`` contains class indexes.
     """
     labels, scores = labels[labels >= 0], scores[labels >= 0]
     if len(np.unique(labels)) < 2:
@@ -38,7 +38,7 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     constant = -np.log(np.bincount(classes)[classes] / len(classes))
     if _is_clearly_positive(losses - constant):
         yield (
-            f"Its probabilities have a log loss of {losses.mean():.4f}, worse than the "
+            f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than the "
             f"{constant.mean():.4f} of a constant. {_HINT}"
         )
 

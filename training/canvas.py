@@ -1,4 +1,4 @@
-"""Canvas: the definition of a model as code. ``tondo.training.run`` trains it."""
+"""Canvas model definitions, which ``tondo.training.run`` trains."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class Spine:
         check_fields(self)
         if isinstance(self.label, str) and not self.label:
             raise DefinitionError(
-                f"the spine of {self.place} has no label", "Set label= to the column to predict."
+                f"the spine of {self.place} has no label", "Set label= to the target column."
             )
 
     @property
@@ -98,7 +98,7 @@ def _parse_names(value: Any) -> tuple[str, ...]:
 
 
 def _parse_int(name: str, value: Any) -> int:
-    """Parses a whole number of at most 64 bits from the command line."""
+    """Parses a command-line value as a 64-bit integer."""
     try:
         number = int(value)
     except (TypeError, ValueError, OverflowError):
@@ -110,19 +110,19 @@ def _parse_int(name: str, value: Any) -> int:
 
 
 def _parse_time(name: str, value: Any) -> datetime | int:
-    """Parses a time from the command line: UTC µs, or RFC 3339 with a time zone."""
+    """Parses a command-line timestamp, either in UTC µs or in RFC 3339 with a time zone."""
     try:
-        moment = datetime.fromisoformat(value) if isinstance(value, str) else value
+        timestamp = datetime.fromisoformat(value) if isinstance(value, str) else value
     except ValueError:
-        moment = None
-    if isinstance(moment, bool) or not isinstance(moment, (datetime, int)):
+        timestamp = None
+    if isinstance(timestamp, bool) or not isinstance(timestamp, (datetime, int)):
         raise DefinitionError(
-            f"{name}={value} is not a time", "Use the format 2013-11-01T00:00:00-04:00."
+            f"{name}={value} is not a timestamp", "Use the format 2013-11-01T00:00:00-04:00."
         )
-    if isinstance(moment, datetime) and moment.tzinfo is None:
+    if isinstance(timestamp, datetime) and timestamp.tzinfo is None:
         message = f"{name}={value} has no time zone"
-        raise DefinitionError(message, f"Write {moment.isoformat()}Z if it is UTC.")
-    return micros(moment) if isinstance(moment, datetime) else moment
+        raise DefinitionError(message, f"Write {timestamp.isoformat()}Z if it is UTC.")
+    return micros(timestamp) if isinstance(timestamp, datetime) else timestamp
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,8 +150,8 @@ class Gates:
         check_fields(self)
         if self.significance is not None and not 0 < self.significance <= 0.5:
             raise DefinitionError(
-                f"significance={self.significance} is not a level between 0 and 0.5",
-                "For example, significance=0.01 holds back 1% of equally good versions.",
+                f"significance={self.significance} must be above 0 and at most 0.5",
+                "For example, significance=0.01 rejects 1% of equally good versions.",
             )
 
 
@@ -192,7 +192,7 @@ class Resources:
         if not 0 <= minimum <= maximum:
             raise DefinitionError(
                 f"workers={self.workers} is not a valid worker count",
-                "Write workers=2, or workers=(1, 4) for 1 to 4.",
+                "Pass a count, such as workers=2, or a range, such as workers=(1, 4).",
             )
         if self.gpu_type and not self.gpus:
             raise DefinitionError(
@@ -311,13 +311,13 @@ class CanvasModel:
             object.__setattr__(self, "metric", self.kind.metrics[0])
         if self.metric not in self.kind.metrics:
             raise DefinitionError(
-                f"{self.family}: metric {self.metric!r} does not fit {self.objective}",
+                f"{self.family}: metric {self.metric!r} is not supported for {self.objective}",
                 f"Choose one of {', '.join(self.kind.metrics)}.",
             )
         record(self)
 
     def _check_fitting(self) -> None:
-        """Checks ``refit``, and that the rows can be weighted by ``half_life``."""
+        """Validates the ``refit`` and ``half_life`` settings."""
         if not isinstance(self.refit, bool):
             raise DefinitionError(f"{self.family}: refit must be true or false, not {self.refit!r}")
         if not self.half_life:
@@ -326,8 +326,8 @@ class CanvasModel:
         set_fields(self, half_life=half_life)
         if self.spine.time == ARRIVED:
             raise DefinitionError(
-                f"{self.family} has a half_life, but its spine has no time",
-                "Name the column with Spine(time=…), or remove half_life.",
+                f"{self.family} has a half_life, but its spine has no time column",
+                "Set the timestamp column with Spine(time=…), or remove half_life.",
             )
         if self.framework not in ("xgboost", "lightgbm") or self.answer_kind == "ranking":
             raise DefinitionError(
@@ -336,7 +336,7 @@ class CanvasModel:
             )
 
     def _check_answer(self) -> None:
-        """Checks that answer, objective, label and group fit together."""
+        """Checks that the output type, objective, label and group are compatible."""
         if self.answer and self.answer not in KINDS:
             raise DefinitionError(
                 f"{self.family}: unknown answer type {self.answer!r}",
@@ -363,12 +363,12 @@ class CanvasModel:
         if self.answer_kind == "retrieval" and not self.parameters.get("items"):
             raise DefinitionError(
                 f"{self.family} retrieves items, but the 'items' parameter is not set",
-                "Write framework='torch' and name the item's views: parameters={'items': [...]}.",
+                "Set framework='torch' and list the item views in parameters={'items': [...]}.",
             )
         if isinstance(self.spine.label, Mapping) != (self.answer == "values"):
             raise DefinitionError(
                 f"{self.family}: multiple labels and answer='values' must be used together",
-                'Write answer="values" and label={"width": "width_cm", "height": "height_cm"}.',
+                'Set answer="values" and label={"width": "width_cm", "height": "height_cm"}.',
             )
 
     @property
@@ -379,7 +379,7 @@ class CanvasModel:
 
     @property
     def answers_several(self) -> bool:
-        """Whether the model returns several numbers for a row."""
+        """Whether the model has multiple outputs per row."""
         parts = {"quantiles": len(self.quantiles), "values": len(self.spine.labels()), "classes": 2}
         return parts.get(self.answer_kind, 1) > 1
 

@@ -32,7 +32,7 @@ from tondo.training.steps import RunContext
 from tondo.training.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 
 Join = Callable[[ServicePlan, pa.Table], pa.Table]
-"""Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
+"""A function that joins a plan's features to spine rows, preserving row order."""
 MIN_UNSEEN_ROWS = 30
 """The minimum number of test rows unseen by the champion for a meaningful comparison."""
 _AUC_NOISE = 0.1
@@ -41,7 +41,7 @@ _AUC_NOISE = 0.1
 def frame_for_service(
     service: str, frames: Mapping[str, TrainingFrame], plans: Mapping[str, ServicePlan]
 ) -> TrainingFrame:
-    """The training frame of a service, or another frame that has all of its columns.
+    """Returns a service's training frame, or another frame that contains all its columns.
 
     Raises BadInput if there is none.
     """
@@ -76,14 +76,18 @@ def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Comparison:
-    """The champion's metrics on the test rows that it was not trained on.
+    """The result of evaluating the champion on the candidate's test rows.
 
-    ``problem`` explains why there are no metrics. If the champion was trained on some test rows,
-    ``candidate`` has the candidate's metrics on the remaining rows, which ``note`` describes. If it
-    may have been trained on all of them, ``flattered`` has its possibly inflated metrics: they
-    cannot prove that it is better, but a candidate that matches them is good enough. ``margin``
-    returns the metric difference that may be due to chance. Without a champion, all fields are
-    empty.
+    All fields are empty if no champion exists.
+
+    Attributes:
+        champion: The champion's metrics on the test rows that it was not trained on.
+        problem: The reason those metrics are unavailable.
+        candidate: The candidate's metrics on the same rows, if some were excluded.
+        note: A description of that subset.
+        flattered: The champion's possibly inflated metrics, if it may have seen the test
+            rows. A candidate that matches them passes, but a worse score proves nothing.
+        margin: Returns the margin of error for a metric difference.
     """
 
     champion: Numbers | None = None
@@ -97,7 +101,10 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Champion:
-    """The version to beat. If ``learned`` is None, the test rows are assumed to be unseen."""
+    """The current champion's package and the rows it was trained on.
+
+    If ``learned`` is None, all test rows are assumed to be unseen.
+    """
 
     package: Package
     learned: SeenRows | None = None
@@ -109,8 +116,8 @@ def compare_with_champion(
 ) -> Comparison:
     """Evaluates the champion on the candidate's test rows, using the champion's features.
 
-    ``scores`` are the candidate's. Raises Unavailable after a timeout or an outage, which must not
-    become the gates' decision.
+    ``scores`` contains the candidate's predictions. A timeout or outage raises Unavailable, so that
+    transient failures never determine the gate result.
     """
     answer, champion_answer = dataset.answer, champion.package.manifest.answer
     # Classes may differ, other parts may not.
@@ -143,21 +150,26 @@ def compare_with_champion(
         return Comparison(problem=str(error).partition("\n")[0])
     if problem:
         return Comparison(problem=problem, flattered=measure(champion_outcomes, champion_answer))
-    rival = Predictions(champion_outcomes.take(unseen), champion_answer)
+    champion_predictions = Predictions(champion_outcomes.take(unseen), champion_answer)
 
     def margin(metric: str) -> float:
         if (level := model.gates.significance) is None:
             return 0.0
         groups = jackknife_groups(model, test.table)[unseen]
-        return chance_margin(metric, candidate, rival, groups, level)
+        return chance_margin(metric, candidate, champion_predictions, groups, level)
 
-    comparison = Comparison(measure(rival.outcomes, champion_answer), margin=margin)
+    comparison = Comparison(measure(champion_predictions.outcomes, champion_answer), margin=margin)
     if answer.kind == "values":
-        rows, champions = candidate.outcomes, rival.outcomes.score
-        weak = weak_target_remarks(
-            answer.names, rows.label, rows.score, "the champion", champions, CHAMPION_TOLERANCE
+        rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
+        remarks = weak_target_remarks(
+            answer.names,
+            rows.label,
+            rows.score,
+            "the champion",
+            champion_scores,
+            CHAMPION_TOLERANCE,
         )
-        comparison = replace(comparison, remarks=tuple(weak))
+        comparison = replace(comparison, remarks=tuple(remarks))
     if len(unseen) == total:
         return comparison
     note = f"the {len(unseen):,} of {total:,} test rows that the champion was not trained on"
@@ -186,7 +198,7 @@ def decline_remark(primary: str, now: Numbers, recorded: Numbers) -> str:
 
 
 def _has_collapsed(metric: str, value: float, before: float | None) -> bool:
-    """Whether a score has lost half of its lead over chance, or an error has doubled."""
+    """Returns whether a score's lead over chance has halved, or an error metric has doubled."""
     if metric == "auc":
         if before is None:
             return value < 0.5 - _AUC_NOISE
@@ -196,14 +208,14 @@ def _has_collapsed(metric: str, value: float, before: float | None) -> bool:
     return value < before / 2 if metric in HIGHER_IS_BETTER else value > 2 * before
 
 
-def unseen_rows(model: CanvasModel, test: Split, learned: SeenRows | None) -> tuple[Ints, bool]:
+def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> tuple[Ints, bool]:
     """Returns the indexes of test rows the champion has not seen, and whether that is certain."""
-    if learned is None:
+    if seen_rows is None:
         return np.arange(len(test.label)), True
-    is_learned, is_certain = learned.among(model, test.table)
+    is_seen, is_certain = seen_rows.among(model, test.table)
     if test.group is not None:  # a query is ranked as a whole
-        is_learned = np.isin(test.group, test.group[is_learned])
-    return np.flatnonzero(~is_learned), is_certain
+        is_seen = np.isin(test.group, test.group[is_seen])
+    return np.flatnonzero(~is_seen), is_certain
 
 
 def _champion_outcomes(dataset: Dataset, champion: Champion) -> Outcomes:

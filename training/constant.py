@@ -24,7 +24,7 @@ _ROUNDING = 1e-6
 
 @dataclass(frozen=True, slots=True)
 class ConstantCheck:
-    """The reason a model fails to beat a constant (``problem``), or may fail to (``doubt``)."""
+    """The result of the constant baseline check: a failure (``problem``) or warning (``doubt``)."""
 
     problem: str = ""
     doubt: str = ""
@@ -35,10 +35,10 @@ class ConstantCheck:
 
 
 class _RandomGuesses(Predictions):
-    """Guesses each class as often as it occurs, which is the best macro F1 without any features."""
+    """A stratified random baseline, which has the best macro F1 possible without features."""
 
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
-        """The expected macro F1, so that the reference adds no noise of its own."""
+        """Returns the expected macro F1, computed analytically to avoid sampling noise."""
         labels = self.outcomes.label if rows is None else self.outcomes.label[rows]
         valid_labels = labels[labels >= 0]
         fraction = len(valid_labels) / len(labels)
@@ -73,7 +73,7 @@ def check_against_constant(
     def lead(predictions: Predictions, other: Predictions) -> float:
         return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
 
-    def is_beyond_chance(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
+    def is_significant(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
         return lead(predictions, other) > chance_margin(
             metric, predictions, other, groups, _SIGNIFICANCE
         )
@@ -83,31 +83,32 @@ def check_against_constant(
     unweighted = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
     constants = [reference([dataset.test], scores) for scores in (*unweighted, weighted)]
     best_constant = min(constants, key=lambda each: lead(candidate, each))
-    bound = best_constant.metric(metric) or 0.0
-    rival = (
+    baseline_score = best_constant.metric(metric) or 0.0
+    baseline_name = (
         "random guessing" if isinstance(best_constant, _RandomGuesses) else "a constant prediction"
     )
-    if lead(candidate, best_constant) <= _ROUNDING * abs(bound):
+    if lead(candidate, best_constant) <= _ROUNDING * abs(baseline_score):
         return ConstantCheck(
-            f"{metric} {score_text(value)} is no better than the {score_text(bound)} of {rival}"
+            f"{metric} {score_text(value)} is no better than the {score_text(baseline_score)} of "
+            f"{baseline_name}"
         )
     if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
         return ConstantCheck("it makes the same constant prediction for every test row")
     groups = jackknife_groups(model, dataset.test.table)
-    if is_beyond_chance(candidate, best_constant, groups):
+    if is_significant(candidate, best_constant, groups):
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
     validation_groups = jackknife_groups(model, dataset.validate.table)
     before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
-    if (unseen := validation()) is not None and is_beyond_chance(
-        _predictions(answer, splits, np.concatenate([unseen, test])),
+    if (validation_scores := validation()) is not None and is_significant(
+        _predictions(answer, splits, np.concatenate([validation_scores, test])),
         reference(splits, np.concatenate([before_refit, weighted])),
         np.concatenate([validation_groups + groups.max() + 1, groups]),
     ):
         return ConstantCheck()
     return ConstantCheck(
-        doubt=f"{metric} {score_text(value)} is so close to the {score_text(bound)} of {rival} "
-        "that the difference may be chance"
+        doubt=f"{metric} {score_text(value)} is so close to the {score_text(baseline_score)} of "
+        f"{baseline_name} that the difference may be chance"
     )
 
 
@@ -140,11 +141,11 @@ def _quantiles(values: Floats, fractions: npt.ArrayLike, weights: Floats | None)
     return np.asarray(np.quantile(values, points, axis=0, weights=weights, method="inverted_cdf"))
 
 
-def _popularity_ranks(fitted: Floats, labels: Floats, weights: Floats | None) -> Floats:
-    items, indexes = np.unique(np.concatenate([fitted, labels]), return_inverse=True)
-    counts = np.bincount(indexes[: len(fitted)], weights, minlength=len(items))
+def _popularity_ranks(train_labels: Floats, labels: Floats, weights: Floats | None) -> Floats:
+    items, indexes = np.unique(np.concatenate([train_labels, labels]), return_inverse=True)
+    counts = np.bincount(indexes[: len(train_labels)], weights, minlength=len(items))
     ranks = np.argsort(np.argsort(-counts, kind="stable"))
-    return ranks[indexes[len(fitted) :]].astype(np.float64)
+    return ranks[indexes[len(train_labels) :]].astype(np.float64)
 
 
 def _predictions(answer: Answer, splits: Sequence[Split], scores: Floats) -> Predictions:

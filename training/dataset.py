@@ -29,7 +29,7 @@ from tondo.training.spine import LABEL
 from tondo.training.trainers.settings import settings_of
 
 GROUP = "__group"
-"""The column of a split's file that says which rows are ranked together."""
+"""The name of the ranking group column in a split file."""
 WEIGHT = "__weight"
 MAX_CLASSES = 1_000
 PART_VALUES = 1 << 23
@@ -38,9 +38,9 @@ PART_VALUES = 1 << 23
 
 @dataclass(frozen=True, slots=True, eq=False)
 class TrainingFrame:
-    """A point-in-time join on disk: Parquet files, their service plan and their provenance.
+    """The stored output of a point-in-time join, with its service plan and provenance.
 
-    ``record`` has the ``id`` of the training set and its lake ``snapshots`` by table.
+    ``record`` contains the training set's ``id`` and the lake ``snapshots`` by table.
     """
 
     plan: ServicePlan
@@ -50,11 +50,11 @@ class TrainingFrame:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Split:
-    """The rows of one period: the table of outputs and segments, the matrix, and the label.
+    """A training, validation or test split, with its table, feature matrix and labels.
 
-    ``label`` has shape (rows,), or (rows, targets) for several numbers. Classes are indexes into
-    the answer's names, -1 for those that do not occur in training. Items are hashes of their names.
-    ``group`` is None unless rows are ranked; rows with the same number belong together.
+    ``label`` has shape (rows,), or (rows, targets) for a multi-target model. Classes are encoded as
+    indexes, with -1 for classes unseen in training. Retrieval items are encoded as hashes.
+    ``group`` contains each row's ranking group ID, or is None if the spine has no group.
     """
 
     table: pa.Table
@@ -82,7 +82,7 @@ class Dataset:
     inputs: tuple[MatrixColumn, ...] = ()
 
     def splits(self) -> dict[str, Split]:
-        """The splits by name, in chronological order."""
+        """Returns the splits by name, in chronological order."""
         return {"train": self.train, "validate": self.validate, "test": self.test}
 
     def frame(self, part: str) -> Any:
@@ -146,7 +146,9 @@ def _columns(
         columns = matrix_columns(plan, declared, rows, train, max_categories)
     included = tuple(column for column in columns if column.name not in model.left_out)
     if not included:
-        raise BadInput(f"{model.family} excludes all of its columns", "Keep at least one.")
+        raise BadInput(
+            f"{model.family} excludes all of its columns", "Include at least one column."
+        )
     return included
 
 
@@ -160,12 +162,12 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
         if split.columns and not rows.num_rows:
             raise BadInput(
                 f"{model.family}: {model.spine.place} has no labeled rows",
-                "Check that the table has rows, that the label has values, and the spine's where=.",
+                "Check for an empty table, a null label, or a where= filter that matches no rows.",
             )
         if split.columns:
             raise BadInput(
                 f"{model.family}: the random {name} split has no rows",
-                f"Its columns {', '.join(split.columns)} have too few values.",
+                f"The split columns ({', '.join(split.columns)}) have too few distinct values.",
             )
         raise BadInput(f"{model.family}: the {name} period has no labeled rows", _range_hint(time))
     return parts
@@ -173,7 +175,7 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
 
 def read_frame(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
     """Reads a training frame. Raises BadInput if a required column is missing."""
-    needed = [
+    required_columns = [
         model.spine.time,
         LABEL,
         *model.segments,
@@ -182,23 +184,23 @@ def read_frame(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
         *(output.column for output in frame.plan.outputs),
     ]
     for path in frame.paths:
-        _check_file(path, needed)
+        _check_file(path, required_columns)
     # All columns: with its keys and request fields, a row can be joined with a champion's features.
     return pa.concat_tables([pq.read_table(path) for path in frame.paths])
 
 
-def _check_file(path: Path, needed: list[str]) -> None:
+def _check_file(path: Path, required_columns: list[str]) -> None:
     try:
-        present = pq.read_schema(path).names
+        file_columns = pq.read_schema(path).names
     except (OSError, pa.ArrowInvalid) as error:
         raise BadInput(
-            f"the training frame {path} cannot be read: {error}", "Join it again."
+            f"the training frame {path} cannot be read: {error}", "Run the join again."
         ) from error
-    for name in needed:
-        if name not in present:
+    for name in required_columns:
+        if name not in file_columns:
             raise BadInput(
                 f"the training frame {path.name} has no column {name!r}",
-                did_you_mean(name, present, "columns"),
+                did_you_mean(name, file_columns, "columns"),
             )
 
 
@@ -207,7 +209,7 @@ def _times(model: CanvasModel, table: pa.Table) -> Ints:
     if not pa.types.is_timestamp(column.type) or column.type.tz is None:
         raise BadInput(
             f"column {model.spine.time!r} is {column.type}, not a timestamp with a time zone",
-            "Store it in UTC.",
+            "Store the column as UTC timestamps.",
         )
     micros = column.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
     earliest = np.iinfo(np.int64).min
@@ -216,7 +218,7 @@ def _times(model: CanvasModel, table: pa.Table) -> Ints:
 
 def _range_hint(time: Ints) -> str:
     if not time.size:
-        return "Check the label: no row of the frame has one."
+        return "Check the label definition: the label is null in every row."
     first, last = (np.datetime64(int(t), "us") for t in (time.min(), time.max()))
     return f"Choose periods between {first} and {last} (UTC), where the frame has rows."
 
@@ -334,17 +336,17 @@ def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> Trai
     names = [name for name in table.column_names if name not in (LABEL, GROUP, WEIGHT)]
     matrix = np.column_stack([table.column(name).to_numpy() for name in names])
     label, group = table.column(LABEL), None
-    chosen = np.arange(len(matrix))[offset::shards]
+    row_indexes = np.arange(len(matrix))[offset::shards]
     if GROUP in table.column_names:
         group = table.column(GROUP).to_numpy()
-        chosen = np.flatnonzero(group % shards == shard)
+        row_indexes = np.flatnonzero(group % shards == shard)
     is_multi_target = pa.types.is_list(label.type)
     labels = np.array(label.to_pylist()) if is_multi_target else label.to_numpy()
     return TrainingRows(
-        np.ascontiguousarray(matrix[chosen], dtype=np.float32),
-        np.asarray(labels[chosen], dtype=np.float64),
-        None if group is None else group[chosen],
-        table.column(WEIGHT).to_numpy()[chosen] if WEIGHT in table.column_names else None,
+        np.ascontiguousarray(matrix[row_indexes], dtype=np.float32),
+        np.asarray(labels[row_indexes], dtype=np.float64),
+        None if group is None else group[row_indexes],
+        table.column(WEIGHT).to_numpy()[row_indexes] if WEIGHT in table.column_names else None,
     )
 
 

@@ -1,4 +1,4 @@
-"""Warns about a class that expects booleans or integers, although it gets them as float64."""
+"""Warns if a custom model expects boolean or integer columns, which it receives as float64."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tondo.training.package.runtimes import FILES
 
 _SAMPLE_ROWS, _MAX_DISTINCT_VALUES, _TIMEOUT_S = 100, 16, 30
 _CONVERSIONS = {"bool": "eq(1)", "int": 'astype("Int64")'}
-"""With a missing value, astype(bool) would give True, and astype(int) an error."""
+"""Null-safe conversions. For NaN, astype(bool) returns True and astype(int) raises an error."""
 
 
 def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
@@ -53,7 +53,10 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
 
 
 def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -> Iterator[int]:
-    """Tries one column at a time, so that an error for one hides nothing about the others."""
+    """Yields the indexes of columns whose dtype affects the predictions.
+
+    Columns are tested separately, so that an error in one does not mask the others.
+    """
     deadline = time.monotonic() + _TIMEOUT_S
     for index in indexes:
         sample = _sample(rows, index)
@@ -69,7 +72,7 @@ def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -
 
 
 def _sample(rows: Matrix, index: int) -> Matrix:
-    """Rows that have a value in a column, including rare ones such as a flag that is seldom set."""
+    """Samples rows in which a column is not null, making sure to include rare values."""
     values = rows[:, index].astype(np.float64)
     present = np.flatnonzero(~np.isnan(values))
     distinct = present[np.unique(values[present], return_index=True)[1][:_MAX_DISTINCT_VALUES]]

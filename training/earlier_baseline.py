@@ -20,7 +20,7 @@ from tondo.training.package.package import BASELINE
 
 
 def with_earlier_baseline(package: Package, dataset: Dataset) -> Package:
-    """Replaces the baselines in the folder of a new package, and loads it again."""
+    """Rewrites a new package's baselines in the legacy format and reloads the package."""
     parts = [_load(package.path / part) for part in package.parts]
     for member in (package, *parts):
         (member.path / BASELINE).write_bytes(orjson.dumps(_baseline(member, dataset)))

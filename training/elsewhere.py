@@ -17,40 +17,44 @@ IMPORTED, UNTIL = "imported", "learned_until"
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def training_cutoff(parameters: Mapping[str, Any], otherwise: datetime) -> datetime | None:
-    """Returns a model's training cutoff (default: ``otherwise``), or None if not imported."""
+def training_cutoff(parameters: Mapping[str, Any], default: datetime) -> datetime | None:
+    """Returns a model's training cutoff (default: ``default``), or None if not imported."""
     if IMPORTED not in parameters:
         return None
-    return datetime.fromisoformat(parameters[UNTIL]) if UNTIL in parameters else otherwise
+    return datetime.fromisoformat(parameters[UNTIL]) if UNTIL in parameters else default
 
 
 def version_training_cutoff(version: ModelVersion) -> datetime | None:
     """Returns an imported version's training cutoff, which defaults to its import time."""
-    imported = _EPOCH + timedelta(microseconds=version.created_at)
-    return training_cutoff(version.lineage.parameters, imported)
+    imported_at = _EPOCH + timedelta(microseconds=version.created_at)
+    return training_cutoff(version.lineage.parameters, imported_at)
 
 
-def may_have_seen_test_rows(latest: datetime | None, dataset: Dataset, time: str) -> bool:
-    """Returns whether any test row may be at or before the training cutoff ``latest``."""
-    if latest is None:
+def may_have_seen_test_rows(cutoff: datetime | None, dataset: Dataset, time_column: str) -> bool:
+    """Returns whether any test row may be at or before the training cutoff ``cutoff``."""
+    if cutoff is None:
         return False
     rows = dataset.test.table
-    first = pc.min(rows.column(time)).as_py() if time in rows.column_names else None
-    return bool(first is None or first <= latest)
+    first = pc.min(rows.column(time_column)).as_py() if time_column in rows.column_names else None
+    return bool(first is None or first <= cutoff)
 
 
-def describe_test_overlap(parameters: Mapping[str, Any], dataset: Dataset, time: str) -> str:
+def describe_test_overlap(parameters: Mapping[str, Any], dataset: Dataset, time_column: str) -> str:
     """Describes how the test rows overlap an imported model's training period; "" if they don't."""
     rows = dataset.test.table
-    if IMPORTED not in parameters or UNTIL not in parameters or time not in rows.column_names:
+    if (
+        IMPORTED not in parameters
+        or UNTIL not in parameters
+        or time_column not in rows.column_names
+    ):
         return ""
-    times, latest = rows.column(time), datetime.fromisoformat(parameters[UNTIL])
-    earlier = pc.sum(pc.less_equal(times, pa.scalar(latest))).as_py()
-    if not earlier:
+    times, cutoff = rows.column(time_column), datetime.fromisoformat(parameters[UNTIL])
+    overlap_count = pc.sum(pc.less_equal(times, pa.scalar(cutoff))).as_py()
+    if not overlap_count:
         return ""
     return (
         f"{parameters[IMPORTED]} may have been trained on the test rows: "
-        f"{earlier:,} of {len(rows):,} "
+        f"{overlap_count:,} of {len(rows):,} "
         f"are not later than its newest training row, {parameters[UNTIL]}; give the model a "
         "TimeSplit whose test period starts after that, and import it again"
     )

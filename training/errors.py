@@ -1,4 +1,4 @@
-"""Errors of training, model packages and the model registry."""
+"""Exceptions raised by training, packaging and the model registry."""
 
 from __future__ import annotations
 

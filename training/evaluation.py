@@ -24,7 +24,7 @@ _MIN_SEGMENT_ROWS = 50
 
 @dataclass(frozen=True, slots=True)
 class Curves:
-    """The ROC curve and calibration of one model on one split, with few enough points to plot."""
+    """A model's ROC and calibration curves for one split, downsampled for plotting."""
 
     name: str
     false_positive: tuple[float, ...]
@@ -34,7 +34,7 @@ class Curves:
 
 @dataclass(frozen=True, slots=True)
 class Evaluation:
-    """Metrics of every split and segment, and the curves of the test split.
+    """A model's metrics by split and segment, and its test curves.
 
     ``curves`` is None unless the model predicts a probability.
     """
@@ -49,11 +49,11 @@ class Evaluation:
         return next((m.value for m in self.metrics if (m.name, m.split, m.segment) == key), None)
 
     def numbers(self) -> dict[str, float | None]:
-        """The metrics of the whole test split, by name."""
+        """Returns the overall test metrics by name."""
         return {m.name: m.value for m in self.metrics if m.split == "test" and not m.segment}
 
     def data(self) -> dict[str, Any]:
-        """Data for the JSON report."""
+        """Serializes the evaluation for the JSON report."""
         return asdict(self)
 
 
@@ -108,7 +108,7 @@ def segment_rows(table: pa.Table, column: str) -> list[tuple[str, np.ndarray[Any
 
 
 def _curves(name: str, label: Floats, score: Floats) -> Curves:
-    false, true = scores.roc(label, score)
-    indexes = np.unique(np.linspace(0, len(false) - 1, _CURVE_POINTS).astype(int))
+    fpr, tpr = scores.roc(label, score)
+    indexes = np.unique(np.linspace(0, len(fpr) - 1, _CURVE_POINTS).astype(int))
     bins = scores.calibration(label, score)
-    return Curves(name, tuple(false[indexes].tolist()), tuple(true[indexes].tolist()), bins)
+    return Curves(name, tuple(fpr[indexes].tolist()), tuple(tpr[indexes].tolist()), bins)

@@ -42,5 +42,5 @@ _BY_OBJECTIVE = {
 
 def kind_of(objective: str) -> str:
     """Returns the output type of an XGBoost or LightGBM objective; ``value`` by default."""
-    starts = (kind for start, kind in _BY_OBJECTIVE.items() if objective.startswith(start))
-    return next(starts, "value")
+    matches = (kind for prefix, kind in _BY_OBJECTIVE.items() if objective.startswith(prefix))
+    return next(matches, "value")

@@ -52,7 +52,7 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
 def _shared_labels(
     old: Label, new: Label, training_sets: Path, *, needs_time: bool
 ) -> tuple[pa.Array, pa.Array] | None:
-    """Returns the old and new labels of the unique rows in both sets; None if too few."""
+    """Returns the old and new labels of rows in both training sets, or None if too few match."""
     if not old.training_set or not new.training_set:
         return None
     try:
@@ -61,7 +61,7 @@ def _shared_labels(
     except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
         return None
     columns, time = identity_columns(before, after), sets[0].time_column
-    # Without a time, the same key may stand for a later fact, which has a label of its own.
+    # Without a timestamp, the same key may refer to a later event with a different label.
     if not columns or (needs_time and (time == ARRIVED or time not in columns)):
         return None
     if LABEL not in before.column_names or LABEL not in after.column_names:
@@ -78,7 +78,7 @@ def _shared_labels(
 
 
 def _unique_rows(spine: pa.Table, columns: list[str], name: str) -> pa.Table:
-    """The identities that only one row has, with the index of that row as ``NAME_min``."""
+    """Returns the row keys that occur exactly once, with their row index in ``{name}_min``."""
     rows = pa.table({"id": identities(spine, columns), name: np.arange(spine.num_rows)})
     groups = rows.group_by("id").aggregate([(name, "min"), (name, "count")])
     return groups.filter(pc.equal(groups[f"{name}_count"], 1))

@@ -48,10 +48,10 @@ def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
     edges = np.unique([*edges, *np.nextafter(repeated, -np.inf)])
     bucket = np.where(np.isnan(values), len(edges) + 1, np.searchsorted(edges, values, side="left"))
     count = np.bincount(bucket)
-    total = ((outcome - outcome.mean(axis=0)) ** 2).sum()
-    if not total:
+    total_squares = ((outcome - outcome.mean(axis=0)) ** 2).sum()
+    if not total_squares:
         return 0.0
     sums = np.stack([np.bincount(bucket, part) for part in outcome.T], axis=1)[count > 0]
     means = sums / count[count > 0, None]
-    between = (count[count > 0, None] * (means - outcome.mean(axis=0)) ** 2).sum()
-    return float(between / total)
+    between_bin_squares = (count[count > 0, None] * (means - outcome.mean(axis=0)) ** 2).sum()
+    return float(between_bin_squares / total_squares)

@@ -48,30 +48,33 @@ def check_rows(model: CanvasModel, spine: pa.Table) -> None:
 
     Checks for empty splits, infinite labels, and splits with only one label value.
     """
-    parts = split_rows(model, spine)
-    for name, part in parts.items():
-        label = part.column(LABEL)
+    splits = split_rows(model, spine)
+    for name, split in splits.items():
+        label = split.column(LABEL)
         numbers = pc.list_flatten(label) if pa.types.is_list(label.type) else label
         is_float = pa.types.is_floating(numbers.type)
-        infinite = int(np.isinf(numbers.to_numpy()).sum()) if is_float else 0
-        if infinite:
+        infinite_count = int(np.isinf(numbers.to_numpy()).sum()) if is_float else 0
+        if infinite_count:
             raise BadInput(
-                f"{model.family}: {infinite:,} labels of the {name} rows are infinite",
+                f"{model.family}: {infinite_count:,} labels of the {name} rows are infinite",
                 "Filter out those rows with where=… in the spine.",
             )
     if "imported" not in model.parameters:
-        _check_varied(model, "training", parts["train"], "There is nothing to learn from them.")
+        _check_varied(model, "training", splits["train"], "Training needs two or more values.")
     if model.metric == "auc":
-        _check_varied(model, "test", parts["test"], "Their AUC is undefined.")
+        _check_varied(model, "test", splits["test"], "AUC is undefined for a single class.")
 
 
 def rows_of_split(model: CanvasModel, rows: pa.Table) -> pa.Table:
-    """Returns only the rows in a split; unused rows would make unchanged inputs look new."""
+    """Drops rows outside all splits, so that unused rows do not invalidate cached results."""
     return pa.concat_tables(split_rows(model, rows).values())
 
 
 def overlap_warning(model: CanvasModel, dataset: Dataset) -> str:
-    """Returns a warning if time splits overlap, as after a custom ``prepare`` step; else ""."""
+    """Returns a warning if the splits overlap in time, or "" otherwise.
+
+    A custom ``prepare`` step can cause such an overlap.
+    """
     time, parts = model.spine.time, dataset.splits()
     if model.split.columns or any(time not in part.table.column_names for part in parts.values()):
         return ""
@@ -92,5 +95,5 @@ def _check_varied(model: CanvasModel, name: str, part: pa.Table, reason: str) ->
         formatted = f"{value:g}" if isinstance(value, float) else repr(value)
         raise BadInput(
             f"{model.family}: all {len(label):,} {name} rows have the label {formatted}",
-            f"{reason} Check the label, and the periods of the split.",
+            f"{reason} Check the label definition and the split periods.",
         )

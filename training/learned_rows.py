@@ -36,11 +36,14 @@ _TIME = pa.timestamp("us", tz="UTC")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SeenRows:
-    """The available information about the rows that a version was trained on.
+    """Identifies the rows that a model version was trained on.
 
-    The rows are earlier than ``until`` (UTC µs), and in the train and validate splits of
-    ``training_set``. If both are None, any row may have been used. ``is_imported`` is true if the
-    version was trained outside Tondo.
+    If both ``until`` and ``training_set`` are None, any row may have been used.
+
+    Attributes:
+        until: The exclusive training cutoff, in UTC µs.
+        training_set: The training set whose train and validate splits were used.
+        is_imported: Whether the version was trained outside Tondo.
     """
 
     until: int | None = None
@@ -49,23 +52,26 @@ class SeenRows:
 
     def among(self, model: CanvasModel, rows: pa.Table) -> tuple[Mask, bool]:
         """Returns a mask of the rows used in training, and whether the mask is certain."""
-        recorded, time = self.training_set, model.spine.time
-        if recorded is not None:
-            time = recorded.time_column
+        training_set, time = self.training_set, model.spine.time
+        if training_set is not None:
+            time = training_set.time_column
         # Arrival times cannot be compared with the periods of a time split.
         has_time = time in rows.column_names and (time != ARRIVED or self.is_imported)
         if self.until is not None and has_time:
             # Rows before the training period count too, since the model has seen their future.
             return _times(rows, time) < self.until, not self.is_imported
-        if recorded is not None and (shared := _in_training_set(recorded, model, rows)) is not None:
+        if (
+            training_set is not None
+            and (shared := _in_training_set(training_set, model, rows)) is not None
+        ):
             return shared
         return np.ones(rows.num_rows, np.bool_), False
 
 
 def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
     """Determines a version's training rows from its lineage and stored training set."""
-    if (latest := version_training_cutoff(version)) is not None:
-        return SeenRows(micros(latest) + 1, is_imported=True)
+    if (cutoff := version_training_cutoff(version)) is not None:
+        return SeenRows(micros(cutoff) + 1, is_imported=True)
     until = version.inputs.get(LEARNED_UNTIL, version.lineage.parameters.get("validate_until"))
     if not version.lineage.training_set:
         return SeenRows(until)
@@ -76,7 +82,7 @@ def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
 
 
 def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInputs:
-    """Records when a model's training rows end, if that is later than its split says."""
+    """Returns the actual training cutoff if it is later than the split's declared cutoff."""
     declared, time = model.split.ends().get("validate_until"), model.spine.time
     tables = [part.table for part in (dataset.train, dataset.validate)]
     if declared is None or any(time not in table.column_names for table in tables):
@@ -86,18 +92,18 @@ def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInput
 
 
 def _in_training_set(
-    recorded: TrainingSet, model: CanvasModel, rows: pa.Table
+    training_set: TrainingSet, model: CanvasModel, rows: pa.Table
 ) -> tuple[Mask, bool] | None:
     """Returns a mask of the rows used for training or validation, and whether it is certain.
 
     Returns None if the rows cannot be matched to the training set.
     """
     try:
-        spine = pq.read_table(recorded.spine)
-        splits = [recorded.splits[name] for name in ("train", "validate")]
+        spine = pq.read_table(training_set.spine)
+        splits = [training_set.splits[name] for name in ("train", "validate")]
     except (OSError, KeyError, pa.ArrowInvalid):
         return None
-    shared, time = identity_columns(spine, rows), recorded.time_column
+    shared, time = identity_columns(spine, rows), training_set.time_column
     if not shared:
         return None
     is_used = np.logical_or(*(is_in_split(spine, time, split) for split in splits))
@@ -110,7 +116,7 @@ def _in_training_set(
         )
         is_certain = True
     else:
-        # Without the columns of its split, rows that it was only tested on may look the same.
+        # Without the split columns, test rows may be indistinguishable from training rows.
         is_seen = _is_among(rows, seen_rows, shared)
         is_certain = not (is_seen & _is_among(rows, spine.filter(~is_used), shared)).any()
     # A split by entity tests on unseen entities, so they must be new to the champion as well.
@@ -149,6 +155,6 @@ def identities(rows: pa.Table, columns: Sequence[str]) -> Any:
 
 
 def _times(rows: pa.Table, column: str) -> npt.NDArray[np.int64]:
-    """The times in UTC µs; a missing one is earlier than all others."""
+    """Returns a column's timestamps in UTC µs, with nulls mapped to the minimum int64."""
     times = rows.column(column).cast(_TIME, safe=False).cast(pa.int64())
     return np.asarray(times.fill_null(np.iinfo(np.int64).min), np.int64)

@@ -34,7 +34,7 @@ class Outcomes:
 
     @property
     def parts(self) -> Floats:
-        """The scores with shape (rows, parts), even if there is only one part."""
+        """The scores as a 2D array of shape (rows, outputs), even for a single output."""
         return self.score.reshape(len(self.label), -1)
 
     def take(self, rows: npt.NDArray[Any]) -> Outcomes:
@@ -99,14 +99,14 @@ def measure(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
 
 
 def measure_parts(rows: Outcomes, answer: Answer) -> Iterator[tuple[str, str, float | None]]:
-    """The metrics of each class, target or quantile, as name, part and value."""
+    """Yields (metric name, segment, value) for each class, target or quantile."""
     for index, name in enumerate(answer.names):
         if answer.kind == "classes":
             values = scores.precision_and_recall(rows.label, rows.score, index)
             yield from zip(("precision", "recall"), [f"class={name}"] * 2, values, strict=True)
         elif answer.kind == "quantiles":
-            covered = float(np.mean(rows.label <= rows.parts[:, index]))
-            yield "coverage", f"quantile={name}", covered
+            coverage = float(np.mean(rows.label <= rows.parts[:, index]))
+            yield "coverage", f"quantile={name}", coverage
         else:
             for metric in _REGRESSION_METRICS:
                 label = rows.label.reshape(len(rows.label), -1)[:, index]

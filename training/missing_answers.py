@@ -26,25 +26,27 @@ def non_finite_prediction_remarks(
     ]
     if counts:
         yield (
-            f"It predicts NaN or infinity for {join_names(counts)}. Such requests get "
+            f"The model predicts NaN or infinity for {join_names(counts)}. Such requests get "
             "no prediction."
         )
     if counts or not tries_gaps:
         return
-    gaps = np.repeat(dataset.test.matrix[:1], len(dataset.columns), axis=0)
-    np.fill_diagonal(gaps, None)
+    rows_with_nulls = np.repeat(dataset.test.matrix[:1], len(dataset.columns), axis=0)
+    np.fill_diagonal(rows_with_nulls, None)
     with suppress(CodeFailed, ProcessEnded):  # see failing_gap_remarks
-        columns = [dataset.columns[row] for row in _non_finite_rows(runtime.predict(gaps))]
+        columns = [
+            dataset.columns[row] for row in _non_finite_rows(runtime.predict(rows_with_nulls))
+        ]
         # A column that ends with fill_null is never missing.
         if names := [c.name for c in columns if getattr(c.expr, "op", "") != "fill_null"]:
             yield (
-                f"It predicts NaN or infinity if a value is missing in {join_names(names)}. Such "
-                "requests get no prediction."
+                f"The model predicts NaN or infinity if a value is missing in {join_names(names)}. "
+                "Such requests get no prediction."
             )
 
 
 def failing_gap_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
-    """Names the columns in which a missing value makes a model's code raise an error."""
+    """Warns about columns in which a missing value causes the model to raise an error."""
     columns = dataset.columns
     gaps: dict[int, object] = {
         index: None for index, c in enumerate(columns) if getattr(c.expr, "op", "") != "fill_null"
@@ -52,9 +54,8 @@ def failing_gap_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
     with suppress(ProcessEnded):
         if names := [columns[i].name for i in failing_indexes(runtime, gaps, dataset.test.matrix)]:
             yield (
-                f"It fails if a value is missing in {join_names(names)}, and so does a "
-                "batch with such "
-                "a row. If that can happen, use fill_null in columns= in model.py."
+                f"The model fails if a value is missing in {join_names(names)}, and one such row "
+                "fails the whole batch. To prevent this, use fill_null in columns= in model.py."
             )
 
 

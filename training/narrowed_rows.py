@@ -34,8 +34,8 @@ def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[st
     if missing > _MIN_MISSING_FRACTION * before.num_rows:
         yield (
             f"It lacks {missing:,} of the {before.num_rows:,} rows that the champion had from the "
-            "same period. If where= excludes them, its score and the gates say nothing about such "
-            "rows, and it may do far worse on them."
+            "same period. If where= excludes them, the metrics and gates do not cover those "
+            "rows, and the model may perform much worse on them."
         )
 
 

@@ -15,14 +15,14 @@ from tondo.training.package.runtimes.port import OrderedRuntime
 
 
 def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator[str]:
-    """Counts the test rows whose quantiles are changed by sorting."""
+    """Warns if the predicted quantiles cross in any test rows."""
     if not isinstance(runtime, OrderedRuntime):
         return
     scores = runtime.unordered.predict(rows)
     if count := int((answer.sort_quantiles(scores) < scores).any(axis=1).sum()):
         yield (
             f"Its quantiles cross or are out of order in {count:,} of the {len(rows):,} test "
-            "rows. Tondo sorts them, so that a higher level never has a lower number."
+            "rows. Tondo sorts them, so that the returned quantiles are in ascending order."
         )
 
 

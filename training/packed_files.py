@@ -12,7 +12,7 @@ from tondo.training.package.digest import files_digest
 
 @dataclass(frozen=True, slots=True)
 class PackedFiles:
-    """The path that a ``train`` step gave for a model's files, and their digest at that time."""
+    """The path to a custom model's files, and their digest when they were packaged."""
 
     path: str
     digest: str
@@ -35,9 +35,9 @@ def pack(path: Path, project: Path) -> tuple[Mapping[str, Path], PackedFiles]:
 
 
 def locate(path: Path, project: Path) -> Path:
-    """Resolves a path against the project, or else the working directory.
+    """Resolves a path relative to the project, falling back to the working directory.
 
-    Raises BadInput if it is in neither, or has different files in each.
+    Raises BadInput if the path is not found, or exists in both with different content.
     """
     candidates = list(dict.fromkeys((folder / path).resolve() for folder in (project, Path.cwd())))
     matches = [location for location in candidates if location.exists()]

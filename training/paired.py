@@ -47,13 +47,13 @@ def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     return np.asarray(ranks * _GROUPS // rows.num_rows, np.int64)
 
 
-def advantage(metric: str, ours: float, theirs: float) -> float:
-    """Returns how much better ``ours`` is than ``theirs``; negative if it is worse."""
-    return ours - theirs if metric in HIGHER_IS_BETTER else theirs - ours
+def advantage(metric: str, candidate: float, reference: float) -> float:
+    """Returns how much better ``candidate`` is than ``reference``; negative if it is worse."""
+    return candidate - reference if metric in HIGHER_IS_BETTER else reference - candidate
 
 
 def chance_margin(
-    metric: str, ours: Predictions, theirs: Predictions, groups: Ints, level: float
+    metric: str, candidate: Predictions, reference: Predictions, groups: Ints, level: float
 ) -> float:
     """Returns the smallest metric difference that is significant at ``level`` (one-sided).
 
@@ -61,9 +61,12 @@ def chance_margin(
     """
     differences = []
     for group in np.unique(groups):
-        others = np.flatnonzero(groups != group)
-        if others.size:
-            first, second = ours.metric(metric, others), theirs.metric(metric, others)
+        remaining_rows = np.flatnonzero(groups != group)
+        if remaining_rows.size:
+            first, second = (
+                candidate.metric(metric, remaining_rows),
+                reference.metric(metric, remaining_rows),
+            )
             if first is not None and second is not None:
                 differences.append(first - second)
     if (degrees := len(differences) - 1) < 1:
@@ -72,7 +75,7 @@ def chance_margin(
 
 
 def _t_quantile(probability: float, degrees: int) -> float:
-    """A quantile of Student's t distribution (Abramowitz and Stegun 26.7.5)."""
+    """Approximates a quantile of Student's t distribution (Abramowitz and Stegun 26.7.5)."""
     z = NormalDist().inv_cdf(probability)
     terms = (
         z,

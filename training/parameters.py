@@ -1,4 +1,4 @@
-"""Checks the parameters of a model's framework, before any data are read."""
+"""Validates a model's hyperparameters before any data is read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds columns whose values are too large to tell apart as float32."""
+"""Detects columns that lose significant precision when converted to float32."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tondo.training.package.columns import MatrixColumn, compute_column, narrowe
 
 _SAMPLE_ROWS = 20_000
 _MAX_RELATIVE_ERROR = 0.02
-"""Rounding errors below this fraction of a column's spread hardly matter to a model."""
+"""The largest acceptable rounding error, as a fraction of the column's value range."""
 
 
 def lost_precision(
     name: str, column: MatrixColumn, plan: ServicePlan, splits: Sequence[pa.Table]
 ) -> str:
-    """Returns a warning if float32 noticeably merges a column's distinct values; else ""."""
+    """Returns a warning if a column loses significant precision as float32, or "" otherwise."""
     if column.categories is not None or column.tokenizer:
         return ""
     for rows in splits:
@@ -50,7 +50,7 @@ def lost_precision(
 
 
 def lost_label_precision(labels: Floats) -> str:
-    """Returns a warning if float32 noticeably merges a label's distinct values; else ""."""
+    """Returns a warning if the label loses significant precision as float32, or "" otherwise."""
     for values in labels.reshape(len(labels), -1).T:
         low, high = np.quantile(values, [0.05, 0.95]).tolist()
         if high - low > 1e-12 * abs(low) and _is_too_coarse(low, high):

@@ -1,4 +1,4 @@
-"""Finds the files of pretrained models: in a folder, or on Hugging Face."""
+"""Locates pretrained model files in a local folder or on Hugging Face."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ def pretrained_file(name: str, file: str) -> Path:
     if folder.is_dir():
         if (folder / file).is_file():
             return folder / file
-        raise BadInput(f"the pretrained model {name} has no {file}", "Save it with transformers.")
+        raise BadInput(
+            f"the pretrained model {name} has no {file}",
+            "Save the model with save_pretrained() from transformers.",
+        )
     repository, _, revision = name.partition("@")
     try:
         from huggingface_hub import hf_hub_download

@@ -1,4 +1,4 @@
-"""Progress reports of long operations."""
+"""Progress reporting for long-running operations."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The progress of one step, with its latest metrics; ``total`` is 0 if it is not known.
+    """A step's progress and latest metrics.
 
-    ``rows`` is how many rows each unit of ``done`` goes through; 0 if that is not known.
+    ``done`` and ``total`` count units of work, such as rounds. ``rows`` is the number of rows
+    processed per unit. ``total`` and ``rows`` are 0 if unknown.
     """
 
     step: str
@@ -24,4 +25,4 @@ Report = Callable[[Progress], None]
 
 
 def silent(progress: Progress) -> None:
-    """Ignores the progress."""
+    """Discards a progress update. This is the default progress callback."""

@@ -12,10 +12,10 @@ from tondo.training.metrics import HIGHER_IS_BETTER
 
 Numbers = Mapping[str, float | None]
 Margin = Callable[[str], float]
-"""A function that returns how much of a metric difference may be due to chance."""
+"""A function that returns the margin of error for a difference in the named metric."""
 _LOG_LOSS = "logloss"
 _LOG_LOSS_NOISE = 0.01
-"""Smaller differences are ignored, even if relatively large, as for near-perfect models."""
+"""The absolute log loss increase that is always tolerated, even for near-perfect models."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ def decide(
     candidate = compared or candidate
     value = candidate.get(primary) or 0.0
     loss = benchmark - value if primary in HIGHER_IS_BETTER else value - benchmark
-    worse = (
+    regression_message = (
         f"{primary} {score_text(value)} is worse than the champion's {score_text(benchmark)} "
         f"on {rows}"
     )
@@ -99,14 +99,20 @@ def decide(
     )
     chance = margin(primary) if is_worse else 0.0
     if is_worse and not loss <= gates.max_loss + chance:
-        by_chance = f", plus {score_text(chance)} for chance" if chance else ""
-        return Hold(f"{worse} by more than {score_text(gates.max_loss)}{by_chance}")
-    if primary != _LOG_LOSS and (why := _worse_log_loss(candidate, champion, gates, rows, margin)):
-        return Hold(why)
+        margin_note = f", plus {score_text(chance)} for chance" if chance else ""
+        return Hold(f"{regression_message} by more than {score_text(gates.max_loss)}{margin_note}")
+    if primary != _LOG_LOSS and (
+        reason := _worse_log_loss(candidate, champion, gates, rows, margin)
+    ):
+        return Hold(reason)
     if math.isfinite(most_lost) and loss > most_lost * abs(benchmark):
-        return Hold(f"{worse} by more than the {most_lost:.0%} limit for this platform")
-    why = f"{primary} {score_text(value)} against the champion's {score_text(benchmark)} on {rows}"
-    return Promote(f"{why}; the difference may be chance" if chance else why)
+        return Hold(
+            f"{regression_message} by more than the {most_lost:.0%} limit for this platform"
+        )
+    reason = (
+        f"{primary} {score_text(value)} against the champion's {score_text(benchmark)} on {rows}"
+    )
+    return Promote(f"{reason}; the difference may be chance" if chance else reason)
 
 
 def _failed_gates(candidate: Numbers, value: float, gates: Gates, primary: str) -> Iterator[str]:

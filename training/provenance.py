@@ -19,7 +19,7 @@ _LIBRARIES = (
 
 @dataclass(frozen=True, slots=True)
 class CodeState:
-    """The digest of a model's directory, its commit, and whether it had uncommitted changes.
+    """A model directory's content digest, Git commit and dirty flag.
 
     If Git does not track the directory, ``commit`` is empty and the code counts as dirty.
     """
@@ -30,7 +30,7 @@ class CodeState:
 
 
 def code_state(directory: Path) -> CodeState:
-    """The current state of a model's directory."""
+    """Returns a model directory's current digest and Git status."""
     sources = (path for path in files_of(directory) if "__pycache__" not in path.parts)
     digest = files_digest(directory, sources)
     commit = _git(directory, "rev-parse", "HEAD")
@@ -41,7 +41,7 @@ def code_state(directory: Path) -> CodeState:
 
 
 def environment() -> dict[str, str]:
-    """The versions of Python and of the libraries that can affect a model."""
+    """Returns the versions of Python and the installed libraries that can affect a model."""
     versions = {"python": platform.python_version(), "machine": platform.machine()}
     for library in _LIBRARIES:
         with suppress(metadata.PackageNotFoundError):
@@ -50,7 +50,7 @@ def environment() -> dict[str, str]:
 
 
 def _git(directory: Path, *arguments: str) -> str | None:
-    """The output of a git command, or None if it fails."""
+    """Runs a Git command and returns its output, or None if it fails."""
     command = ["git", "-C", str(directory), *arguments]
     try:
         result = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True)

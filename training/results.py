@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 
 class ModelAnswer(TypedDict):
-    """The kind of a model's output, with the names of its parts or the width of its vector."""
+    """A model's output type, with its output names or embedding width."""
 
     kind: str
     names: NotRequired[list[str]]
@@ -49,7 +49,7 @@ class TuningTrial(TypedDict):
 
 
 class TuningSummary(TypedDict):
-    """The trials of a search, best first; those in ``alike`` are within noise of the best."""
+    """A search's trials, best first. ``alike`` lists trials statistically tied with the best."""
 
     metric: str
     best: int

@@ -32,10 +32,10 @@ def retrieval_items(dataset: Dataset) -> pa.Table | None:
     parts = dataset.splits().values()
     label = np.concatenate([part.label for part in parts])
     order = np.arange(len(label))
-    before = len(label) - len(dataset.test.label)
-    order[:before] = order[:before][::-1]
-    _, first = np.unique(label[order], return_index=True)
-    return pa.concat_tables([part.table for part in parts]).take(pa.array(order[first]))
+    test_start = len(label) - len(dataset.test.label)
+    order[:test_start] = order[:test_start][::-1]
+    _, first_indexes = np.unique(label[order], return_index=True)
+    return pa.concat_tables([part.table for part in parts]).take(pa.array(order[first_indexes]))
 
 
 def evaluation_runtime(package: Package, items: pa.Table | None) -> Runtime:
@@ -63,7 +63,7 @@ class _ItemRankRuntime(Runtime):
 def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]:
     """Returns the matrix indexes of the item columns; empty unless it is a two-tower model.
 
-    Raises BadInput if a name among its ``items`` is unknown, a side has no columns, or both sides
+    Raises BadInput if ``items`` contains an unknown name, a tower has no columns, or both towers
     need the same key or request field.
     """
     if model.framework != "torch" or not model.parameters.get("items"):
@@ -88,8 +88,8 @@ def item_column_indexes(model: CanvasModel, dataset: Dataset) -> tuple[int, ...]
             "List the item's views in items. All other columns belong to the query.",
         )
     plans = plan_of(dataset.plan, query_columns), plan_of(dataset.plan, items)
-    needed = [{*side.key_columns, *side.request_columns} for side in plans]
-    if shared := sorted(set.intersection(*needed)):
+    tower_inputs = [{*side.key_columns, *side.request_columns} for side in plans]
+    if shared := sorted(set.intersection(*tower_inputs)):
         raise BadInput(
             f"{model.family}: the query columns and the item columns need the same "
             f"{', '.join(shared)}",

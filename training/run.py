@@ -1,4 +1,4 @@
-"""One training run: prepare, train, assemble, evaluate, decide, register, report."""
+"""Orchestrates a training run, from data preparation to registration and reporting."""
 
 from __future__ import annotations
 
@@ -65,12 +65,13 @@ from tondo.training.trainers.port import FittedModel, Trainer
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RunPorts:
-    """The interfaces that a run uses; ``app`` chooses the implementations.
+    """The dependencies of a training run, which ``app`` provides.
 
-    ``baseline_trainer`` trains the baselines and defaults to ``trainer``. A local one saves the
-    start of a cluster job for each of them, and gives the same models. ``commit`` is called before
-    anything is stored outside the run's folder, and may raise to end the run there. ``elsewhere``
-    runs the steps that have resources of their own.
+    Attributes:
+        baseline_trainer: The trainer for baselines; defaults to ``trainer``. A local trainer
+            produces the same models without starting a cluster job for each baseline.
+        commit: Called before anything is stored outside the run's folder. May raise to abort.
+        elsewhere: The remote runner for steps that have dedicated resources.
     """
 
     gallery: Gallery
@@ -85,12 +86,14 @@ class RunPorts:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RunInputs:
-    """The inputs of a run: training frames by service, its folder, the code, and the champion.
+    """The data, code and champion that a training run uses.
 
-    A baseline without a frame of its own uses another frame that has its columns; ``plans`` must
-    then have its plan. ``parents`` are the versions that the new one is derived from. Without
-    ``caching``, every step runs. ``join`` gives the champion the features it was trained on, if
-    their definitions have changed since.
+    Attributes:
+        frames: The training frames by feature service.
+        plans: The service plans for baselines that reuse another service's frame.
+        parents: The versions that the new version is derived from.
+        caching: The step cache settings, or None to run every step.
+        join: Computes the champion's original features if their definitions have changed.
     """
 
     run_id: str
@@ -109,18 +112,21 @@ class RunInputs:
     champion_recorded: Mapping[str, float | None] = field(default_factory=dict)
     """The champion's metrics on its own test rows."""
     label: str = ""
-    """The definition of the label as text, which the version records."""
+    """The label definition to store with the version."""
     label_change: str = ""
-    """How the label differs from the champion's, which is then not compared."""
+    """A description of any label change. If set, the champion comparison is skipped."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RunResult:
-    """A registered version with its evaluation, the decision on its promotion, and the reports.
+    """The result of a training run: the version, its evaluation and the promotion decision.
 
-    ``champion`` has the champion's metrics on the test rows that it was not trained on. It is
-    None without a champion, or if it could not be compared; ``not_compared`` then says why.
-    ``steps`` lists the completed steps, and ``remarks`` has warnings about the model and the cache.
+    Attributes:
+        champion: The champion's metrics on test rows that it was not trained on, or None if
+            no champion exists or it could not be compared.
+        not_compared: The reason the champion could not be compared.
+        steps: The completed steps.
+        remarks: Warnings about the model and the cache.
     """
 
     version: ModelVersion
@@ -136,13 +142,13 @@ class RunResult:
     """The evaluation as an HTML page."""
     plot: Path | None
     no_plot: str
-    """Why the plot is missing, if a library for it is not installed."""
+    """The error message if the plotting library is not installed."""
     steps: tuple[StepDone, ...]
     remarks: tuple[str, ...]
 
 
 def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResult:
-    """Trains and registers a version. Does not promote it; the result has the decision.
+    """Trains and registers a model version, and evaluates the gates without promoting it.
 
     The package is validated in a child process and stored before the version is registered.
     """
@@ -337,13 +343,13 @@ def _prediction_remarks(
 
 def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
     """Returns a warning if an imported model may have been trained on the test rows; else ""."""
-    latest = training_cutoff(model.parameters, datetime.max.replace(tzinfo=UTC))
-    if not may_have_seen_test_rows(latest, dataset, model.spine.time):
+    cutoff = training_cutoff(model.parameters, datetime.max.replace(tzinfo=UTC))
+    if not may_have_seen_test_rows(cutoff, dataset, model.spine.time):
         return ""
     message = f"{model.parameters[IMPORTED]} may have been trained on the test rows"
     if UNTIL in model.parameters:
-        why = describe_test_overlap(model.parameters, dataset, model.spine.time)
-        return why or f"{message}, which have no times to compare with --learned-until"
+        reason = describe_test_overlap(model.parameters, dataset, model.spine.time)
+        return reason or f"{message}, which have no times to compare with --learned-until"
     return f"{message}; if it was not, import it with --learned-until"
 
 
@@ -368,7 +374,7 @@ def _missing_features_problem(dataset: Dataset) -> str:
 def _draft(
     context: RunContext, inputs: RunInputs, dataset: Dataset, package: Package, resident_bytes: int
 ) -> ModelVersion:
-    """The version to register, without its metrics."""
+    """Builds the draft version to register. The caller adds the metrics."""
     model, plan, record = context.model, dataset.plan, context.frame.record
     now = context.clock.now()
     return ModelVersion(
@@ -406,11 +412,11 @@ def _draft(
 
 
 def _unused_features(model: CanvasModel, dataset: Dataset) -> ModelInputs:
-    """The features that the model cannot read; empty if it declares its columns."""
-    read = {name for column in dataset.columns for name in column.expr.names()}
-    expected = read | model.left_out
-    unread = [output.ref for output in dataset.plan.outputs if output.column not in expected]
-    return {"left_out": unread} if unread and model.columns is None else {}
+    """Returns the features that the model cannot use, unless it declares its columns."""
+    used_columns = {name for column in dataset.columns for name in column.expr.names()}
+    expected = used_columns | model.left_out
+    unused_refs = [output.ref for output in dataset.plan.outputs if output.column not in expected]
+    return {"left_out": unused_refs} if unused_refs and model.columns is None else {}
 
 
 def _plot(
@@ -472,7 +478,7 @@ def _write_report(result: RunResult) -> None:
 
 
 def run_steps(model: CanvasModel, inputs: RunInputs, ports: RunPorts, last: str) -> Stepper:
-    """Runs the steps of a model up to ``last``, and registers nothing."""
+    """Runs a model's steps up to and including ``last``, without registering a version."""
     stepper = Stepper(_context(model, inputs, ports), inputs.caching, ports.elsewhere)
     stepper.run_until(last)
     return stepper

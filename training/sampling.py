@@ -34,8 +34,7 @@ def sample_fraction(text: str, rows: int) -> float:
 def sample_spine(model: CanvasModel, rows: pa.Table, sample: str) -> pa.Table:
     """Deterministically samples the same fraction of each split.
 
-    Rows keep their order in time. If the split keeps entities whole, so does the sample, and rows
-    that are ranked together stay together.
+    Row order is preserved. Entities in a random split and ranking groups are sampled as units.
     """
     fraction = sample_fraction(sample, rows.num_rows)
     return pa.concat_tables(

@@ -1,4 +1,4 @@
-"""Metrics of predictions, computed from labels and scores."""
+"""Evaluation metric implementations, computed from labels and predicted scores."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _BATCH_SIZE = 1_000
 
 @dataclass(frozen=True, slots=True)
 class CalibrationBin:
-    """One tenth of the rows, by score: the mean prediction and the mean outcome."""
+    """The mean prediction, observed rate and row count for one score decile."""
 
     promised: float
     observed: float
@@ -25,7 +25,7 @@ class CalibrationBin:
 
 
 def auc(label: Floats, score: Floats) -> float | None:
-    """The area under the ROC curve, or None if there is only one class.
+    """Returns the area under the ROC curve, or None if only one class is present.
 
     Computed as the Mann–Whitney U statistic with mid-ranks for ties.
     """
@@ -42,18 +42,18 @@ def auc(label: Floats, score: Floats) -> float | None:
 
 
 def log_loss(label: Floats, score: Floats) -> float:
-    """The mean negative logarithm of the probability of the actual outcome."""
+    """Returns the binary log loss (cross-entropy)."""
     p = np.clip(score, _EPSILON, 1 - _EPSILON)
     return float(-np.mean(np.where(label == 1, np.log(p), np.log1p(-p))))
 
 
 def brier(label: Floats, score: Floats) -> float:
-    """The mean squared difference between probability and outcome."""
+    """Returns the Brier score, the mean squared error of the predicted probabilities."""
     return float(np.mean((score - label) ** 2))
 
 
 def calibration(label: Floats, score: Floats) -> tuple[CalibrationBin, ...]:
-    """Ten bins with equal numbers of rows, by score."""
+    """Groups predictions into deciles and returns a calibration bin for each."""
     order = np.argsort(score, kind="stable")
     parts = [part for part in np.array_split(order, BINS) if part.size]
     return tuple(
@@ -62,27 +62,29 @@ def calibration(label: Floats, score: Floats) -> tuple[CalibrationBin, ...]:
 
 
 def calibration_error(bins: tuple[CalibrationBin, ...]) -> float:
-    """The expected calibration error (ECE) over bins of equal mass."""
+    """Returns the expected calibration error (ECE) over equal-frequency bins."""
     rows = sum(b.rows for b in bins)
     return sum(abs(b.promised - b.observed) * b.rows for b in bins) / rows
 
 
 def roc(label: Floats, score: Floats) -> tuple[Floats, Floats]:
-    """False and true positive rates at every threshold, from (0, 0) to (1, 1)."""
+    """Returns the false and true positive rates at every threshold, from (0, 0) to (1, 1)."""
     order = np.argsort(-score, kind="stable")
-    ranked, hits = score[order], label[order] == 1
-    last = np.append(np.flatnonzero(np.diff(ranked)), len(ranked) - 1)
-    true, false = np.cumsum(hits)[last], np.cumsum(~hits)[last]
-    return np.append(0.0, false / max(1, false[-1])), np.append(0.0, true / max(1, true[-1]))
+    sorted_scores, hits = score[order], label[order] == 1
+    tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
+    true_positives, false_positives = np.cumsum(hits)[tie_ends], np.cumsum(~hits)[tie_ends]
+    return np.append(0.0, false_positives / max(1, false_positives[-1])), np.append(
+        0.0, true_positives / max(1, true_positives[-1])
+    )
 
 
 def root_mean_square(label: Floats, score: Floats) -> float:
-    """The root mean squared error."""
+    """Returns the root mean squared error (RMSE)."""
     return float(np.sqrt(np.mean((score - label) ** 2)))
 
 
 def mean_absolute(label: Floats, score: Floats) -> float:
-    """The mean absolute error."""
+    """Returns the mean absolute error (MAE)."""
     return float(np.mean(np.abs(score - label)))
 
 
@@ -104,46 +106,43 @@ def precision_and_recall(
 ) -> tuple[float | None, float | None]:
     """Returns the precision and recall of one class.
 
-    None if the class is never predicted, or never occurs.
+    Precision is None if the class is never predicted, and recall is None if it never occurs.
     """
     predicted, actual = score.argmax(axis=1) == index, label == index
-    right = float((predicted & actual).sum())
-    precision = right / int(predicted.sum()) if predicted.any() else None
-    return precision, right / int(actual.sum()) if actual.any() else None
+    true_positives = float((predicted & actual).sum())
+    precision = true_positives / int(predicted.sum()) if predicted.any() else None
+    return precision, true_positives / int(actual.sum()) if actual.any() else None
 
 
 def macro_f1(label: Floats, score: Floats) -> float | None:
-    """The mean F1 score of the classes that occur or are predicted."""
+    """Returns the macro-averaged F1 score over classes present in the labels or predictions."""
     predicted = score.argmax(axis=1)
     scores = []
     for index in range(score.shape[1]):
-        both = (predicted == index).sum() + (label == index).sum()
-        if both:
-            scores.append(2 * ((predicted == index) & (label == index)).sum() / both)
+        denominator = (predicted == index).sum() + (label == index).sum()
+        if denominator:
+            scores.append(2 * ((predicted == index) & (label == index)).sum() / denominator)
     return float(np.mean(scores)) if scores else None
 
 
 def macro_auc(label: Floats, score: Floats) -> float | None:
-    """The mean area under the ROC curve of each class against all others.
-
-    None if no class has both positive and negative rows.
-    """
+    """Returns the macro-averaged one-vs-rest AUC, or None if it is undefined for every class."""
     per_class = (auc((label == k).astype(np.float64), score[:, k]) for k in range(score.shape[1]))
     values = [value for value in per_class if value is not None]
     return float(np.mean(values)) if values else None
 
 
 def pinball(label: Floats, score: Floats, levels: Floats) -> float:
-    """The mean pinball loss over the quantiles with these levels."""
+    """Returns the pinball loss, averaged over rows and quantile levels."""
     error = label[:, None] - score
     return float(np.mean(np.maximum(levels * error, (levels - 1) * error)))
 
 
 def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
-    """The mean normalized discounted cumulative gain, with gains of 2^label - 1.
+    """Returns the mean normalized discounted cumulative gain, with gains of 2^label - 1.
 
-    Groups without a relevant row are skipped, because every order of them is equally good. None if
-    no group remains. Rows with the same score share their gains, so their order does not matter.
+    Groups without a relevant row are skipped, and the result is None if no group remains. Gains are
+    averaged across tied scores.
     """
     groups = np.zeros(len(label), dtype=np.int64) if group is None else group
     gain = 2.0**label - 1
@@ -156,19 +155,18 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
 def item_ranks(query: Floats, item: Floats, items: Floats) -> Floats:
     """Returns the zero-based rank of each query's ``item`` among all ``items``, by dot product.
 
-    Other items that fit equally well count half, so that a model gains nothing from ties. If the
-    fit is not a number, the item is last.
+    Ties receive their average rank. An item with a non-finite score is ranked last.
     """
     query, items = query.astype(np.float64), items.astype(np.float64)
-    fit = (query * item).sum(axis=1)
-    counts = np.empty(len(query))
+    target_scores = (query * item).sum(axis=1)
+    ranks = np.empty(len(query))
     for start in range(0, len(query), _BATCH_SIZE):
         batch = slice(start, start + _BATCH_SIZE)
-        fits = query[batch] @ items.T
-        better = (fits > fit[batch, None] + _TIE).sum(axis=1)
-        tied = (fits >= fit[batch, None] - _TIE).sum(axis=1) - better
-        counts[batch] = better + np.maximum(tied - 1, 0) / 2
-    return np.where(np.isfinite(fit), counts, len(items))
+        item_scores = query[batch] @ items.T
+        better = (item_scores > target_scores[batch, None] + _TIE).sum(axis=1)
+        tied = (item_scores >= target_scores[batch, None] - _TIE).sum(axis=1) - better
+        ranks[batch] = better + np.maximum(tied - 1, 0) / 2
+    return np.where(np.isfinite(target_scores), ranks, len(items))
 
 
 def in_batch_item_ranks(query: Floats, item: Floats, name: Floats) -> Floats:
@@ -196,11 +194,9 @@ def is_calibrated(error: float, score: Floats) -> bool:
 
 
 def expected_metrics(score: Floats) -> dict[str, float | None]:
-    """The metrics that calibrated probabilities are expected to reach, before outcomes are known.
+    """Estimates metrics from calibrated probabilities, before labels are available.
 
-    If 30% of the rows with a score of 0.3 come true, then the scores alone say how often the model
-    will be right. This is the idea of confidence-based performance estimation. It does not notice
-    that the relation between features and outcomes has changed.
+    This is confidence-based performance estimation (CBPE). It cannot detect concept drift.
     """
     p = np.clip(score, _EPSILON, 1 - _EPSILON)
     return {
@@ -213,7 +209,7 @@ def expected_metrics(score: Floats) -> dict[str, float | None]:
 def expected_auc(score: Floats) -> float | None:
     """Returns the expected AUC of calibrated probabilities, or None if it is undefined.
 
-    This is the expected number of correctly ordered pairs over that of all positive-negative pairs.
+    Divides the expected count of concordant pairs by the expected count of positive-negative pairs.
     """
     value, count = np.unique(score, return_counts=True)
     positive, negative = value * count, (1 - value) * count
@@ -227,11 +223,11 @@ def expected_auc(score: Floats) -> float | None:
 
 
 def _discounted_gains(group: Ints, key: Floats, gain: Floats) -> Floats:
-    """The discounted gains of each group, with its rows in the order of ``key``."""
+    """Returns each group's discounted cumulative gain, with rows sorted by ``key``."""
     order = np.lexsort((key, group))
-    _, first, index = np.unique(group[order], return_index=True, return_inverse=True)
-    rank = np.arange(len(order)) - first[index]
+    _, group_starts, index = np.unique(group[order], return_index=True, return_inverse=True)
+    rank = np.arange(len(order)) - group_starts[index]
     is_new = (rank == 0) | (key[order] != np.roll(key[order], 1))
     tie = np.cumsum(is_new) - 1
-    shared = (np.bincount(tie, gain[order]) / np.bincount(tie))[tie]
-    return np.asarray(np.bincount(index, shared / np.log2(rank + 2.0)), dtype=np.float64)
+    mean_gain = (np.bincount(tie, gain[order]) / np.bincount(tie))[tie]
+    return np.asarray(np.bincount(index, mean_gain / np.log2(rank + 2.0)), dtype=np.float64)

@@ -1,4 +1,4 @@
-"""Builds the spine of a training set: its rows, with time, keys and label."""
+"""Builds a training set's spine: one row per example, with timestamp, keys and label."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.package.columns import compute_column
 
 LABEL = "__label"
-"""The column of a training frame that holds the label: a number, a class as text, or a list."""
+"""The name of a training frame's label column, which contains numbers, strings or lists."""
 _YES, _NO = ("yes", "y", "true", "t"), ("no", "n", "false", "f")
 _MAX_EXAMPLES = 5
 
@@ -37,13 +37,13 @@ def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
     if model.spine.time == ARRIVED and ARRIVED not in table.names():
         raise BadInput(
             f"the spine of {model.family} has no time column for {model.spine.place}",
-            "Name the column with Spine(time=…).",
+            "Set the timestamp column with Spine(time=…).",
         )
     return table
 
 
 def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:
-    """The columns of the spine's table that training needs."""
+    """Returns the names of the spine table columns required for training."""
     spine = model.spine
     expressions = [*spine.labels().values(), *([] if spine.where is None else [spine.where])]
     names = [name for expression in expressions for name in expression.names()]

@@ -18,7 +18,7 @@ Moment = datetime | int
 Period = tuple[Moment, Moment]
 
 ENDS = ("train_until", "validate_until", "test_until")
-"""The settings that move the ends of a split by time."""
+"""The names of the settings that override a time split's end timestamps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,14 +35,14 @@ class TimeSplit:
     """
 
     columns: ClassVar[tuple[str, ...]] = ()
-    """The columns that the split needs besides the time."""
+    """The columns to hash. Always empty for a time-based split."""
     train: Period
     validate: Period
     test: Period
 
     def __post_init__(self) -> None:
         check_fields(self)
-        edges = [_micros(moment) for period in self.periods().values() for moment in period]
+        edges = [_micros(timestamp) for period in self.periods().values() for timestamp in period]
         if any(late < early for early, late in itertools.pairwise(edges)):
             raise DefinitionError(
                 "the periods of a time split overlap or are out of order",
@@ -50,15 +50,15 @@ class TimeSplit:
             )
 
     def periods(self) -> dict[str, Period]:
-        """The three periods by name, in order."""
+        """Returns the train, validate and test periods by name, in chronological order."""
         return {"train": self.train, "validate": self.validate, "test": self.test}
 
     def bounds(self) -> dict[str, tuple[int, int]]:
-        """The three periods by name, in UTC µs."""
+        """Returns each period's [start, end) range in UTC µs, keyed by split name."""
         return {name: (_micros(a), _micros(b)) for name, (a, b) in self.periods().items()}
 
     def ends(self) -> dict[str, int]:
-        """The ends of the periods in UTC µs, by the argument names of ``ending``."""
+        """Returns ``train_until``, ``validate_until`` and ``test_until`` in UTC µs."""
         return dict(zip(ENDS, (end for _, end in self.bounds().values()), strict=True))
 
     def ending(
@@ -96,7 +96,7 @@ class RollingSplit:
     """
 
     columns: ClassVar[tuple[str, ...]] = ()
-    """The columns that the split needs besides the time."""
+    """The columns to hash. Always empty for a time-based split."""
     train: int
     validate: int
     test: int
@@ -110,7 +110,7 @@ class RollingSplit:
             if not is_length and (type(length) is not int or length <= 0 or lacks_unit(length)):
                 raise DefinitionError(
                     f"{length!r} is not a valid period length",
-                    "Write train=days(365), with days from tondo.features.",
+                    "Pass a duration such as train=days(365). Import days from tondo.features.",
                 )
             set_fields(self, **{name: validate_duration("RollingSplit", name, length, least=1)})
 
@@ -122,11 +122,11 @@ class RollingSplit:
         return TimeSplit((validate - self.train, validate), (validate, test), (test, end))
 
     def bounds(self) -> dict[str, tuple[int, int]]:
-        """The three periods by name, in UTC µs. Raises DefinitionError if they are still open."""
+        """Returns each period's range in UTC µs. Raises DefinitionError if ``until`` is unset."""
         return self._to_time_split("its periods").bounds()
 
     def ends(self) -> dict[str, int]:
-        """The ends of the periods in UTC µs; none if they depend on the newest row."""
+        """Returns each period's end in UTC µs, or an empty dict if ``until`` is unset."""
         return {} if self.until is None else self.at(self.until).ends()
 
     def ending(
@@ -136,10 +136,10 @@ class RollingSplit:
         test_until: Moment | None = None,
     ) -> RollingSplit | TimeSplit:
         """Returns a copy with new end times; see ``TimeSplit.ending``."""
-        moved = self if test_until is None else replace(self, until=test_until)
+        split = self if test_until is None else replace(self, until=test_until)
         if train_until is None and validate_until is None:
-            return moved
-        return moved._to_time_split("train_until and validate_until").ending(
+            return split
+        return split._to_time_split("train_until and validate_until").ending(
             train_until, validate_until
         )
 
@@ -174,21 +174,23 @@ class RandomSplit:
     def __post_init__(self) -> None:
         check_fields(self)
         if not self.columns:
-            raise DefinitionError("a random split needs columns", 'Write by="customer_id".')
+            raise DefinitionError(
+                "a random split needs columns", 'Pass a column name, such as by="customer_id".'
+            )
         fractions = (self.validate, self.test)
         if min(fractions) * PARTS < 1 or sum(fractions) * PARTS > PARTS - 1:
             raise DefinitionError(
                 f"validate={self.validate} and test={self.test} are not valid fractions",
-                "Write validate=0.1, test=0.1. The remaining rows are used for training.",
+                "Use positive fractions that sum to less than 1, such as validate=0.1, test=0.1.",
             )
 
     @property
     def columns(self) -> tuple[str, ...]:
-        """The columns that decide a row's part."""
+        """The columns that are hashed to assign each row to a split."""
         return (self.by,) if isinstance(self.by, str) else tuple(self.by)
 
     def bounds(self) -> dict[str, EntitySplit]:
-        """The three parts by name, as ranges of the hash."""
+        """Returns each split's hash range, keyed by split name."""
         validate, test = round(self.validate * PARTS), round(self.test * PARTS)
         sizes = {"train": PARTS - validate - test, "validate": validate, "test": test}
         return entity_splits(self.columns, sizes, self.seed)
@@ -210,17 +212,17 @@ class RandomSplit:
 Split = TimeSplit | RollingSplit | RandomSplit
 
 
-def _micros(moment: Moment) -> int:
-    return micros(moment) if isinstance(moment, datetime) else int(moment)
+def _micros(timestamp: Moment) -> int:
+    return micros(timestamp) if isinstance(timestamp, datetime) else int(timestamp)
 
 
-def _next_start(period: Period, following: Period, new_end: Moment | None) -> Moment:
+def _next_start(period: Period, next_period: Period, new_end: Moment | None) -> Moment:
     """Returns the next period's new start, preserving the gap that prevents label leakage."""
     if new_end is None:
-        return following[0]
-    gap = _micros(following[0]) - _micros(period[1])
+        return next_period[0]
+    gap = _micros(next_period[0]) - _micros(period[1])
     return _micros(new_end) + gap if gap else new_end
 
 
-def _or_default(moment: Moment | None, default: Moment) -> Moment:
-    return default if moment is None else moment
+def _or_default(timestamp: Moment | None, default: Moment) -> Moment:
+    return default if timestamp is None else timestamp

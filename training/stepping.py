@@ -25,7 +25,7 @@ _INPUTS: dict[str, tuple[str, ...]] = {
     "assemble": ("prepare", "train"),
     "evaluate": ("prepare", "assemble"),
 }
-"""The steps whose outputs a step receives."""
+"""Maps each step to the earlier steps whose outputs it takes as arguments."""
 _OUTPUTS = {
     "prepare": "a Dataset",
     "train": "a FittedModel",
@@ -55,7 +55,7 @@ Raises TrainingError if it fails or exceeds a limit.
 
 @dataclass(frozen=True, slots=True)
 class StepDone:
-    """A step that ran, or whose output was ``cached``, and the seconds that it took."""
+    """A completed step, with its duration in seconds and whether it was a cache hit."""
 
     name: str
     cached: bool
@@ -137,9 +137,9 @@ class Stepper:
     def _cached(self, name: str, key: str) -> Output | None:
         if self.caching is None:
             return None
-        first = self.caching.first
-        is_before = bool(first) and name in STEPS[: STEPS.index(first)]
-        if first and not is_before:
+        rerun_from = self.caching.first
+        must_be_cached = bool(rerun_from) and name in STEPS[: STEPS.index(rerun_from)]
+        if rerun_from and not must_be_cached:
             return None
         output = None
         try:
@@ -148,7 +148,7 @@ class Stepper:
             self.remarks.append(f"{name} runs again: {error.what}")
         if output is not None and _has_changed_files(output.value, self.caching.project):
             output = None
-        if output is None and is_before:
+        if output is None and must_be_cached:
             raise BadInput(
                 f"{name} is not in the cache for this code, data, parameters and environment",
                 "Run the command again without --from.",
@@ -168,7 +168,10 @@ class Stepper:
 
 
 def _has_changed_files(output: Any, project: Project) -> bool:
-    """Whether a model's files have changed. They are not known when a step's key is made."""
+    """Returns whether a cached model's files have changed on disk.
+
+    The cache key cannot cover these files, because they are only known after the step has run.
+    """
     files = output.files if isinstance(output, FittedModel) else None
     return files is not None and files.have_changed(import_folders(project.file)[1])
 

@@ -43,7 +43,7 @@ SAMPLES = 200
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RunContext:
-    """What each step receives: the model, its training frame, the ports, and the run's folder."""
+    """The context passed to every training step, including the model, data and run folder."""
 
     model: CanvasModel
     frame: TrainingFrame
@@ -72,19 +72,19 @@ def train(context: RunContext, dataset: Dataset) -> FittedModel:
     return _refit(context, dataset, fitted) if model.refit else fitted
 
 
-def _refit(context: RunContext, dataset: Dataset, first: FittedModel) -> FittedModel:
+def _refit(context: RunContext, dataset: Dataset, initial_fit: FittedModel) -> FittedModel:
     """Retrains on both splits. Keeps the first fit's curve, which was measured on unseen rows."""
-    model = replace(context.model, rounds=first.best_round + 1, early_stopping=0)
+    model = replace(context.model, rounds=initial_fit.best_round + 1, early_stopping=0)
     # Checkpoints are kept by run id, and the second fit must not resume the first.
     refit_context = replace(context, model=model, run_id=f"{context.run_id}-refit")
     rows = concat_splits(dataset.train, _validation_rows(model, dataset))
-    second = fit(refit_context, replace(dataset, train=rows))
+    final_fit = fit(refit_context, replace(dataset, train=rows))
     return replace(
-        second,
-        curve=first.curve,
-        before_refit=_validation_scores(first, dataset),
-        seconds=first.seconds + second.seconds,
-        attempts=first.attempts + second.attempts - 1,
+        final_fit,
+        curve=initial_fit.curve,
+        before_refit=_validation_scores(initial_fit, dataset),
+        seconds=initial_fit.seconds + final_fit.seconds,
+        attempts=initial_fit.attempts + final_fit.attempts - 1,
     )
 
 

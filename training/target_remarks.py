@@ -1,4 +1,4 @@
-"""Points out what a single score hides: weak targets, a shifted label, and a few decisive rows."""
+"""Warns about problems that an aggregate metric hides: weak targets, label shift and outliers."""
 
 from __future__ import annotations
 
@@ -35,25 +35,28 @@ def weak_target_remarks(
 
 
 def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
-    """Warns if the test rows' own mean, which no gate may use, would beat the model."""
+    """Warns if the model's RMSE is worse than predicting the mean test label.
+
+    This is not a gate, because that mean is unknown at training time.
+    """
     error, spread = np.sqrt(np.mean((scores - labels) ** 2)), labels.std()
     if error > spread > 0:
         yield (
             f"Its rmse of {error:.4g} is worse than the {spread:.4g} of the test rows' own mean. "
-            "The label may have shifted since the training rows."
+            "The label may have shifted since the training period."
         )
 
 
 def decisive_row_remarks(kind: str, labels: Floats) -> Iterator[str]:
-    """Warns if a score depends on a few test rows: those of a rare class, or an outlier."""
+    """Warns if a rare class or a single outlier makes the test metrics unreliable."""
     if kind == "probability":
-        rarer = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
-        if 0 < rarer < _MIN_CLASS_ROWS:
-            yield f"The rarer class has only {rarer} of the test rows, so all metrics are noisy."
+        minority = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
+        if 0 < minority < _MIN_CLASS_ROWS:
+            yield f"The rarer class has only {minority} of the test rows, so all metrics are noisy."
     elif kind == "value":
         squares = (labels - np.median(labels)) ** 2
         if squares.max() > squares.sum() / 2:
             yield (
                 f"One test label causes {squares.max() / squares.sum():.0%} of the variance, so it "
-                'decides the rmse. Correct it if it is a placeholder, or use metric="mae".'
+                'dominates the rmse. Correct it if it is a placeholder, or use metric="mae".'
             )

@@ -25,9 +25,10 @@ def concat_splits(first: Split, second: Split) -> Split:
 
 
 def recency_weights(model: CanvasModel, split: Split) -> Floats | None:
-    """Weights that halve with each ``half_life`` of a row's age, or None without a half-life.
+    """Returns row weights that decay exponentially with age, or None without a ``half_life``.
 
-    Their mean is 1, so that parameters such as ``min_child_weight`` keep their meaning.
+    The weights are normalized to a mean of 1, which preserves the scale of parameters such as
+    ``min_child_weight``.
     """
     if not model.half_life:
         return None

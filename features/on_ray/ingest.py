@@ -1,4 +1,4 @@
-"""Ingest on Ray Data: reads, types and stages files in parallel, and commits them once."""
+"""Parallel ingestion on Ray Data: parses and stages files, then commits them atomically."""
 
 from __future__ import annotations
 
@@ -83,37 +83,37 @@ def ingest_on_ray(
     source = intake.source
     if not intake.todo:
         return nothing_to_do(lake, intake)
-    latest = (clock or SystemClock()).now() + future_tolerance
-    screen = RowValidator(source, latest, future_tolerance, intake.is_first)
+    max_timestamp = (clock or SystemClock()).now() + future_tolerance
+    validator = RowValidator(source, max_timestamp, future_tolerance, intake.is_first)
     file_parts = [
         (rows, groups)
         for rows in intake.todo
         for groups in (rows.reader.groups() if isinstance(rows.reader, ParquetRows) else [None])
     ]
     # No task sees the rows of the others, so uniqueness is decided here.
-    duplicates = find_duplicates(lake, screen, [[part] for part in file_parts], again=again)
-    pieces = [
+    duplicates = find_duplicates(lake, validator, [[part] for part in file_parts], again=again)
+    chunks = [
         FileChunk(rows.file, rows.format, groups, positions)
         for (rows, groups), positions in zip(file_parts, duplicates, strict=True)
     ]
-    stage = partial(stage_piece, lake.place, screen, again)
-    letters = dead_letter_table(source).name
-    with lake.writing(source.table), lake.writing(letters):
+    stage = partial(stage_piece, lake.place, validator, again)
+    dead_letters = dead_letter_table(source).name
+    with lake.writing(source.table), lake.writing(dead_letters):
         try:
             run = RayRunner(f"ingest:{source.name}", progress, is_here=is_here)
-            staged = run("stage", stage, pieces)
+            staged = run("stage", stage, chunks)
             if staged_letters := [
                 result.letters for result in staged if result.letters is not None
             ]:
                 with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
                     summary = {REPEATED: str(sum(result.counts["unexpected"] for result in staged))}
-                    lake.commit(letters, staged_letters, digest=intake.digest, summary=summary)
+                    lake.commit(dead_letters, staged_letters, digest=intake.digest, summary=summary)
             parts = [result.rows for result in staged]
             snapshot = lake.commit(source.table, parts, digest=intake.digest, summary=intake.marks)
         except BaseException:
-            _discard(lake, source.table, [piece.rows_id for piece in pieces])
-            if letters in lake.tables():
-                _discard(lake, letters, [piece.letters_id for piece in pieces])
+            _discard(lake, source.table, [chunk.rows_id for chunk in chunks])
+            if dead_letters in lake.tables():
+                _discard(lake, dead_letters, [chunk.letters_id for chunk in chunks])
             raise
     counts = sum((result.counts for result in staged), Counter[str]())
     existing_rows = sum(result.known for result in staged)
@@ -121,26 +121,30 @@ def ingest_on_ray(
 
 
 def stage_piece(
-    location: LakeLocation, shared_screen: RowValidator, again: bool, piece: FileChunk
+    location: LakeLocation, shared_validator: RowValidator, again: bool, chunk: FileChunk
 ) -> StagedChunk:
     """Reads, converts and validates a chunk's rows, and stages them for a later commit.
 
-    The screen is copied, because a process may get several pieces with the same one.
+    The validator is copied because it is stateful, and a process may handle several chunks.
     """
-    lake, screen, source = IcebergLake(location), deepcopy(shared_screen), shared_screen.source
-    screen.duplicates = piece.duplicates
-    file = TypedRows.of(piece.file, source.columns, piece.format)
+    lake, validator, source = (
+        IcebergLake(location),
+        deepcopy(shared_validator),
+        shared_validator.source,
+    )
+    validator.duplicates = chunk.duplicates
+    file = TypedRows.of(chunk.file, source.columns, chunk.format)
     with known_rows(lake, source, again) as existing:
         new_rows = (
-            screen.accept(t, file.file.name, existing) for t in file.tables(piece.row_groups)
+            validator.accept(t, file.file.name, existing) for t in file.tables(chunk.row_groups)
         )
-        rows = lake.stage(source.table, new_rows, piece.rows_id)
-    letters = None
-    if screen.dead:
+        rows = lake.stage(source.table, new_rows, chunk.rows_id)
+    dead_letters = None
+    if validator.dead:
         table = dead_letter_table(source)
         lake.create(table)
-        letters = lake.stage(table.name, screen.dead, piece.letters_id)
-    return StagedChunk(rows, letters, screen.counts, file.remarks, existing.count)
+        dead_letters = lake.stage(table.name, validator.dead, chunk.letters_id)
+    return StagedChunk(rows, dead_letters, validator.counts, file.remarks, existing.count)
 
 
 def _discard(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:

@@ -1,4 +1,4 @@
-"""Runs stages of tasks as Ray Data datasets, which the dashboard shows by name."""
+"""Runs job stages as named Ray Data datasets, so that they appear in the Ray dashboard."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ Result = TypeVar("Result")
 
 
 class RayRunner:
-    """Runs each stage as one dataset, with one block, and so one task, for each piece of work.
+    """Runs each job stage as a Ray dataset, with one task per work item.
 
-    A TondoError reaches the caller as it was raised. ``job`` is the prefix of the datasets' names.
-    ``is_here`` keeps the tasks on this node.
+    A TondoError raised by a task propagates unwrapped. ``job`` is the dataset name prefix, and
+    ``is_here`` pins the tasks to the current node.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class RayRunner:
     ) -> list[Result]:
         """Runs ``task`` on each work item and returns the results in order.
 
-        Raises the first TondoError of a task, after all tasks have ended.
+        Waits for all tasks to finish, then raises the first TondoError, if any.
         """
         if not work:
             return []
@@ -66,12 +66,12 @@ class RayRunner:
         return results
 
     def _iter_results(self, stage: str, dataset: Any, total: int) -> Iterator[tuple[int, Any]]:
-        for done, row in enumerate(dataset.iter_rows(), 1):
+        for completed_count, row in enumerate(dataset.iter_rows(), 1):
             result, compute_time = cloudpickle.loads(row["result"])
             count(compute_time)
             yield row["id"], result
             if self._progress is not None:
-                self._progress(f"{self._job} {stage}", done, total)
+                self._progress(f"{self._job} {stage}", completed_count, total)
 
 
 def _batch_function(name: str, task: Callable[[Any], Any], work: list[Any]) -> Callable[[Any], Any]:
@@ -86,10 +86,10 @@ def _batch_function(name: str, task: Callable[[Any], Any], work: list[Any]) -> C
     return run
 
 
-def _run_task(task: Callable[[Any], Any], piece: Any) -> Any:
+def _run_task(task: Callable[[Any], Any], item: Any) -> Any:
     """Runs a task, returning any TondoError as a value so that Ray does not wrap it and retry."""
     try:
-        return task(piece)
+        return task(item)
     except TondoError as error:
         return error
 

@@ -75,8 +75,8 @@ def _errors(name: str, label: Floats, score: Floats) -> TargetErrors:
 def _quantiles(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the fraction of labels below each quantile, and between the outermost two."""
     expected, order = levels(answer), np.argsort(levels(answer))
-    below = (rows.label[:, None] <= rows.parts).mean(axis=0)
-    data: AnswerSections = {"coverage": np.stack([expected, below], axis=1)[order].tolist()}
+    coverage = (rows.label[:, None] <= rows.parts).mean(axis=0)
+    data: AnswerSections = {"coverage": np.stack([expected, coverage], axis=1)[order].tolist()}
     if len(order) > 1:
         low, high = rows.parts[:, order[0]], rows.parts[:, order[-1]]
         data["between"] = {

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 Point = tuple[float, float]
 _LEFT, _RIGHT, _TOP, _BOTTOM = 46, 340, 10, 208
-"""The edges of the plot in the picture, which is 360 wide and 250 high."""
+"""The plot area's bounds within the 360x250 SVG view box."""
 _TICKS = 5
 
 
@@ -23,9 +23,12 @@ class Axis:
 
     def ticks(self) -> list[float]:
         """Returns evenly spaced round values for the ticks."""
-        rough = (self.high - self.low) / _TICKS
-        size = 10 ** math.floor(math.log10(rough))
-        step = min((size * k for k in (1, 2, 2.5, 5, 10) if size * k >= rough), default=rough)
+        raw_step = (self.high - self.low) / _TICKS
+        magnitude = 10 ** math.floor(math.log10(raw_step))
+        step = min(
+            (magnitude * k for k in (1, 2, 2.5, 5, 10) if magnitude * k >= raw_step),
+            default=raw_step,
+        )
         first, last = math.ceil(self.low / step - 1e-9), math.floor(self.high / step + 1e-9)
         return [step * k for k in range(first, last + 1)]
 
@@ -60,7 +63,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """A chart with its title, and a sentence that says how to read it."""
+    """A chart with a title, axes, data series and a caption (``reading``)."""
 
     title: str
     x: Axis
@@ -83,7 +86,7 @@ class Chart:
 
     @property
     def bar_width(self) -> float:
-        """The width of a bar, with a gap to the next."""
+        """The width of each bar, excluding the gap between bars."""
         count = max((len(series.points) for series in self.series if series.bars), default=1)
         return round((_RIGHT - _LEFT) / (count + 1) * 0.86, 1)
 

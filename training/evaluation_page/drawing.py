@@ -12,7 +12,7 @@ _MAX_CURVES = 2
 _METRICS = {
     "auc": ("AUC", "how often a positive row gets a higher score than a negative row: "
             "0.5 is chance, 1 is perfect"),
-    "logloss": ("Log loss", "how much the actual outcomes surprise the model; 0 is perfect"),
+    "logloss": ("Log loss", "the mean negative log-likelihood of the outcomes; 0 is perfect"),
     "brier": ("Brier score", "the mean squared error of the probabilities; 0 is perfect"),
     "calibration_error": ("Calibration error", "how far predicted probabilities are from what "
                           "happened, on average; 0 is perfect"),
@@ -56,7 +56,7 @@ def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
                 Axis("round", 0.0, points[-1][0]),
                 fit_axis(title, [y for _, y in points]),
                 [Series("validation rows", points)],
-                "The model keeps the rounds up to the line: after it, more training did not help.",
+                "The vertical line marks the best round. Later rounds were discarded.",
                 [Mark(numbers["best_round"] + 1.0)],
             )
 
@@ -94,7 +94,7 @@ def _calibration(bins: list[list[float]]) -> Chart:
             Series("exactly as predicted", [(0, 0), (axis.high, axis.high)], "reference"),
             Series("deciles", points, dots=True),
         ],
-        "Points above the dashed line happened more often than predicted, points below less often.",
+        "The model underestimates the rate above the dashed line and overestimates it below.",
     )
 
 
@@ -102,20 +102,20 @@ def _errors(errors: TargetErrors) -> Iterator[Chart]:
     suffix = f" of {errors['name']}" if errors["name"] else ""
     points = [(predicted, actual) for predicted, actual, _ in errors["groups"]]
     axis = fit_axis("", [value for point in points for value in point])
-    ends = [(axis.low, axis.low), (axis.high, axis.high)]
+    diagonal = [(axis.low, axis.low), (axis.high, axis.high)]
     yield Chart(
         f"Predicted and actual values{suffix}",
         Axis("predicted", axis.low, axis.high),
         Axis("actual", axis.low, axis.high),
         [
-            Series("exactly as predicted", ends, "reference"),
+            Series("exactly as predicted", diagonal, "reference"),
             Series("decile means", points, dots=True),
         ],
-        "Points above the dashed line were higher than predicted, points below lower.",
+        "Predictions are too low above the dashed line and too high below it.",
     )
     edges, counts = errors["histogram"]["edges"], errors["histogram"]["counts"]
-    middles = [(a + b) / 2 for a, b in itertools.pairwise(edges)]
-    bars = list(zip(middles, map(float, counts), strict=True))
+    bin_centers = [(a + b) / 2 for a, b in itertools.pairwise(edges)]
+    bars = list(zip(bin_centers, map(float, counts), strict=True))
     yield Chart(
         f"Errors{suffix}",
         Axis("predicted minus actual", edges[0], edges[-1]),

@@ -91,13 +91,14 @@ def _sample_split(split: Split) -> Split:
     return Split(split.table, split.matrix[::step], split.label[::step])
 
 
-def _period(split: Split, time: str) -> list[str | None]:
-    """The first and last day of a split."""
-    if time not in split.table.column_names:
+def _period(split: Split, time_column: str) -> list[str | None]:
+    """Returns a split's first and last dates."""
+    if time_column not in split.table.column_names:
         return [None, None]
-    ends = pc.min_max(split.table.column(time))
+    bounds = pc.min_max(split.table.column(time_column))
     return [
-        None if ends[k].as_py() is None else f"{ends[k].as_py():%Y-%m-%d}" for k in ("min", "max")
+        None if bounds[k].as_py() is None else f"{bounds[k].as_py():%Y-%m-%d}"
+        for k in ("min", "max")
     ]
 
 
@@ -136,7 +137,7 @@ def margins(
 
 
 def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[float, float]:
-    """Returns the metric of ``b`` minus that of ``a``, and its 95% margin of error.
+    """Returns the metric difference ``b - a`` and its 95% margin of error.
 
     The bootstrap is paired, because a row that is hard for one model is hard for both.
     """
@@ -156,28 +157,26 @@ def difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> tuple[f
     return overall[1] - overall[0], float(np.std(deltas) * np.sqrt(fraction) * _Z_95)
 
 
-def _row_sampler(
-    rows: Outcomes, random: np.random.Generator
-) -> tuple[Callable[[], Outcomes], float]:
+def _row_sampler(rows: Outcomes, rng: np.random.Generator) -> tuple[Callable[[], Outcomes], float]:
     """Returns a function that samples rows with replacement, and the fraction it samples."""
     if rows.group is not None:
-        return _group_sampler(rows, rows.group, random)
+        return _group_sampler(rows, rows.group, rng)
     count = len(rows.label)
     size = min(count, max(_MIN_ROWS, min(_MAX_ROWS, _MAX_CELLS // rows.parts.shape[1])))
-    return lambda: rows.take(random.integers(0, count, size)), size / count
+    return lambda: rows.take(rng.integers(0, count, size)), size / count
 
 
 def _group_sampler(
-    rows: Outcomes, group: Ints, random: np.random.Generator
+    rows: Outcomes, group: Ints, rng: np.random.Generator
 ) -> tuple[Callable[[], Outcomes], float]:
     _, group_index, sizes = np.unique(group, return_inverse=True, return_counts=True)
     members = np.split(np.argsort(group_index, kind="stable"), np.cumsum(sizes)[:-1])
     size = min(len(members), _MIN_ROWS)
 
     def draw() -> Outcomes:
-        chosen = random.integers(0, len(members), size)
-        index = np.concatenate([members[k] for k in chosen])
-        group_ids = np.repeat(np.arange(size), sizes[chosen])
+        group_indexes = rng.integers(0, len(members), size)
+        index = np.concatenate([members[k] for k in group_indexes])
+        group_ids = np.repeat(np.arange(size), sizes[group_indexes])
         return Outcomes(rows.label[index], rows.score[index], group_ids)
 
     return draw, size / len(members)

@@ -36,12 +36,15 @@ def remarks(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]
 
 
 def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
-    """The dataset with the package's columns as numbers; an imported model has its own order."""
+    """Returns the dataset with the package's input columns, encoded as numbers.
+
+    An imported model may order its columns differently from the dataset.
+    """
     if not package.has_own_code:
         return dataset.read_by(package)
     columns = package.manifest.columns
-    numbers = drift_encoder(package.plan, columns)
-    return dataset.reading(columns, lambda part: numbers(package.prepare_table(part.table)))
+    encode = drift_encoder(package.plan, columns)
+    return dataset.reading(columns, lambda part: encode(package.prepare_table(part.table)))
 
 
 def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:

@@ -58,7 +58,7 @@ def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = No
 
 @cache
 def template(path: Path) -> jinja2.Template:
-    """A page's template, which may extend ``frame.html`` and draw with ``chart.html``."""
+    """Loads a Jinja template, which may extend ``frame.html`` and import ``chart.html``."""
     loader = jinja2.FileSystemLoader([path.parent, Path(__file__).parent])
     environment = jinja2.Environment(
         loader=loader, autoescape=True, trim_blocks=True, lstrip_blocks=True
@@ -72,7 +72,7 @@ def template(path: Path) -> jinja2.Template:
 
 
 def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
-    """The metrics of whole splits, with a row for each name and the primary one first."""
+    """Returns one table row per metric, with the primary metric first."""
     rows: dict[str, dict[str, object]] = {}
     for name, split, segment, value in numbers["metrics"]:
         if not segment:
@@ -86,7 +86,7 @@ def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
 
 
 def _per_output_context(numbers: PageNumbers) -> dict[str, object]:
-    """The metrics of each class, target or quantile."""
+    """Returns the template context for per-class, per-target or per-quantile metrics."""
     parts: dict[str, dict[str, object]] = {}
     title = ""
     for name, _, segment, value in numbers["metrics"]:
@@ -99,7 +99,7 @@ def _per_output_context(numbers: PageNumbers) -> dict[str, object]:
 
 
 def _segments(numbers: PageNumbers) -> list[dict[str, object]]:
-    """The groups of test rows with their metrics."""
+    """Returns one table row per test segment, with its size and metrics."""
     segments = {name: {"name": name, **size} for name, size in numbers["segments"].items()}
     for name, _, segment, value in numbers["metrics"]:
         if segment in segments:
@@ -112,11 +112,11 @@ def _feature_context(features: Sequence[FeatureImportance]) -> dict[str, object]
     keys: Final = ("permutation", "shap", "gain")
     maximum = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
 
-    def weight(row: FeatureImportance) -> tuple[float, ...]:
+    def sort_key(row: FeatureImportance) -> tuple[float, ...]:
         return tuple(-(row[key] or 0.0) for key in keys)
 
     return {
-        "features": sorted(features, key=weight),
+        "features": sorted(features, key=sort_key),
         "most": maximum,
         "has_shap": any(row["shap"] is not None for row in features),
     }

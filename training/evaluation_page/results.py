@@ -61,7 +61,7 @@ class SegmentSize(TypedDict):
 
 
 class FeatureImportance(TypedDict):
-    """Three measures of a feature's importance, None if unknown."""
+    """A feature's gain, permutation and SHAP importance. Unavailable values are None."""
 
     name: str
     gain: float | None
@@ -71,7 +71,10 @@ class FeatureImportance(TypedDict):
 
 
 class PageMeasurements(AnswerSections):
-    """Measurements taken only for the page; ``rows``, ``periods`` and ``margins`` are by split."""
+    """Measurements that only the evaluation page uses.
+
+    ``rows``, ``periods`` and ``margins`` are keyed by split name.
+    """
 
     rows: dict[str, int]
     periods: dict[str, list[str | None]]
@@ -83,7 +86,7 @@ class PageMeasurements(AnswerSections):
 
 
 class PageNumbers(PageMeasurements):
-    """Everything that is needed to render the page."""
+    """The complete data for rendering an evaluation page."""
 
     format: int
     answer: ModelAnswer

@@ -13,12 +13,12 @@ from tondo.training.package.arrays import Floats
 _POINTS = 120
 _FLAGGED_FRACTIONS = (0.001, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1.0)
 RATIOS = (1, 2, 5, 10, 20, 50, 100)
-"""The ratios of miss cost to false alarm cost that the page shows."""
+"""The false negative to false positive cost ratios shown on the evaluation page."""
 
 
 @dataclass(frozen=True, slots=True)
 class Costs:
-    """The costs of a false alarm and a miss, in any common unit."""
+    """The costs of a false positive and a false negative, in the same unit."""
 
     false_alarm: float = 1.0
     miss: float = 1.0
@@ -31,12 +31,14 @@ def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
     because the cost is often lowest there.
     """
     order = np.argsort(-score, kind="stable")
-    ranked, hits = score[order], label[order] == 1
-    last = np.append(np.flatnonzero(np.diff(ranked)), len(ranked) - 1)
-    spread = [np.linspace(0, 1, _POINTS), np.geomspace(1 / len(last), 1, _POINTS)]
-    indexes = np.unique(np.rint(np.concatenate(spread) * (len(last) - 1)).astype(int))
-    chosen = last[indexes]
-    points = np.stack([ranked[chosen], np.cumsum(hits)[chosen], np.cumsum(~hits)[chosen]], axis=1)
+    sorted_scores, hits = score[order], label[order] == 1
+    tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
+    grids = [np.linspace(0, 1, _POINTS), np.geomspace(1 / len(tie_ends), 1, _POINTS)]
+    indexes = np.unique(np.rint(np.concatenate(grids) * (len(tie_ends) - 1)).astype(int))
+    cutoffs = tie_ends[indexes]
+    points = np.stack(
+        [sorted_scores[cutoffs], np.cumsum(hits)[cutoffs], np.cumsum(~hits)[cutoffs]], axis=1
+    )
     return [[None, 0.0, 0.0], *points.tolist()]
 
 
@@ -45,13 +47,13 @@ def threshold_table(points: Sequence[Sequence[float]], costs: Costs) -> list[dic
     rows = [_threshold_metrics(point, points[-1], costs) for point in points]
     best = min(range(len(rows)), key=lambda index: rows[index]["cost"])
     flagged = np.array([row["flagged"] for row in rows])
-    chosen = {
+    indexes = {
         best,
         *(int(np.abs(flagged - fraction).argmin()) for fraction in _FLAGGED_FRACTIONS),
     } - {0}
     if best == 0:
-        chosen.add(0)
-    return [{**rows[index], "is_best": index == best} for index in sorted(chosen)]
+        indexes.add(0)
+    return [{**rows[index], "is_best": index == best} for index in sorted(indexes)]
 
 
 def best_thresholds_by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
@@ -64,18 +66,18 @@ def best_thresholds_by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str
 
 
 def _threshold_metrics(
-    point: Sequence[float], last: Sequence[float], costs: Costs
+    point: Sequence[float], totals: Sequence[float], costs: Costs
 ) -> dict[str, Any]:
     threshold, hits, alarms = point
-    _, positive, negative = last
+    _, positive, negative = totals
     rows = positive + negative
-    missed = positive - hits
+    false_negatives = positive - hits
     return {
         "threshold": threshold,
         "flagged": (hits + alarms) / rows,
         "precision": hits / (hits + alarms) if hits + alarms else None,
         "recall": hits / positive if positive else None,
         "false_alarms": alarms / rows,
-        "misses": missed / rows,
-        "cost": (alarms * costs.false_alarm + missed * costs.miss) / rows,
+        "misses": false_negatives / rows,
+        "cost": (alarms * costs.false_alarm + false_negatives * costs.miss) / rows,
     }

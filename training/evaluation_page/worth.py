@@ -23,7 +23,7 @@ from tondo.training.package.contributions import (
 _SHUFFLES = 3
 _MAX_ROWS, _MIN_ROWS, _SHAP_ROWS = 5_000, 200, 500
 _TIME_BUDGET_S = 10.0
-"""The time for all shuffles; slower models are measured on fewer rows, or not at all."""
+"""The time budget for permutation importance. Slow models use fewer rows or are skipped."""
 _MIN_CORRELATION = 0.3
 """The minimum correlation between a feature and its SHAP values to report a direction."""
 
@@ -58,26 +58,28 @@ def permutation_importances(
     columns: Sequence[slice],
 ) -> Sequence[float | None]:
     """Returns each column's permutation importance, or None if it cannot be measured."""
-    formula, random = MEASURES[answer.kind].get(metric), np.random.default_rng(0)
+    formula, rng = MEASURES[answer.kind].get(metric), np.random.default_rng(0)
     count = _sample_size(runtime, matrix, len(columns))
     unknown = [None] * len(columns)
     if formula is None or not count:
         return unknown
-    chosen = _sample_indexes(rows, count, random)
-    sample, outcomes = matrix[chosen], rows.take(chosen)
-    before = formula(Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer)
-    if before is None:
+    indexes = _sample_indexes(rows, count, rng)
+    sample, outcomes = matrix[indexes], rows.take(indexes)
+    base_score = formula(Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer)
+    if base_score is None:
         return unknown
     importances: list[float | None] = []
     for column in columns:
         permuted, losses = sample.copy(), []
         for _ in range(_SHUFFLES):
-            permuted[:, column] = sample[random.permutation(len(sample)), column]
-            after = formula(
+            permuted[:, column] = sample[rng.permutation(len(sample)), column]
+            permuted_score = formula(
                 Outcomes(outcomes.label, runtime.predict(permuted), outcomes.group), answer
             )
             losses.append(
-                before - (after or 0.0) if metric in HIGHER_IS_BETTER else (after or 0.0) - before
+                base_score - (permuted_score or 0.0)
+                if metric in HIGHER_IS_BETTER
+                else (permuted_score or 0.0) - base_score
             )
         importances.append(float(np.mean(losses)))
     return importances

@@ -16,7 +16,7 @@ GENESIS = "0" * 64
 
 @dataclass(frozen=True, slots=True)
 class AuditEntry:
-    """One change, made ``at`` UTC µs.
+    """An audit log entry for one registry change. ``at`` is its timestamp in UTC µs.
 
     ``hash`` covers this entry and ``previous``, the hash of the entry before it.
     """

@@ -10,13 +10,13 @@ from tondo.features.errors import Conflict
 from tondo.training.gallery.placeholders import placeholders
 
 NO_LIMIT = 2**63 - 1
-"""The ``LIMIT`` of a query for all rows."""
+"""A ``LIMIT`` value large enough to return all rows."""
 
 Dialect = Literal["sqlite", "postgres"]
 
 
 class DialectSql(TypedDict):
-    """A script, statement or expression that is written separately for each database."""
+    """The SQLite and PostgreSQL variants of a SQL script, statement or expression."""
 
     sqlite: str
     postgres: str
@@ -27,13 +27,13 @@ class QueryCursor(Protocol):
 
     @property
     def description(self) -> Any:
-        """A tuple for each column, which begins with its name."""
+        """The DB-API column descriptions. The first item of each tuple is the column name."""
         ...
 
     def __iter__(self) -> Iterator[Any]: ...
 
     def fetchone(self) -> Any:
-        """The next row; None at the end."""
+        """Returns the next row, or None if no rows remain."""
         ...
 
     def fetchall(self) -> list[Any]:
@@ -69,11 +69,11 @@ class Connection(Protocol):
         ...
 
     def format_version(self) -> int:
-        """The version of the store's format, or 0 if none has been set."""
+        """Returns the storage format version, or 0 if it is not set."""
         ...
 
     def set_format_version(self, version: int) -> None:
-        """Records the version of the store's format as part of the current transaction."""
+        """Sets the storage format version within the current transaction."""
         ...
 
     def close(self) -> None:
@@ -107,18 +107,23 @@ class Database(Protocol):
         ...
 
 
-def copy_store(source: Connection, target: Connection, record: str, tables: Iterable[str]) -> bool:
-    """Copies all rows of a store. ``record`` is the name of its audit log table.
+def copy_store(
+    source: Connection, target: Connection, audit_table: str, tables: Iterable[str]
+) -> bool:
+    """Copies all rows of a store. ``audit_table`` is the name of its audit log table.
 
     Returns False if they were already copied. Raises Conflict if the target has different data.
     """
-    latest = f"SELECT hash FROM {record} ORDER BY position DESC LIMIT 1"
-    source_hash, target_hash = source.execute(latest).fetchone(), target.execute(latest).fetchone()
+    hash_query = f"SELECT hash FROM {audit_table} ORDER BY position DESC LIMIT 1"
+    source_hash, target_hash = (
+        source.execute(hash_query).fetchone(),
+        target.execute(hash_query).fetchone(),
+    )
     if target_hash is not None and target_hash != source_hash:
         raise Conflict("the database already contains different data", "Use an empty database.")
     if target_hash is not None:
         return False
-    for table in (record, *tables):
+    for table in (audit_table, *tables):
         rows = source.execute(f"SELECT * FROM {table}").fetchall()
         if rows:
             marks = placeholders(len(rows[0]))

@@ -1,4 +1,4 @@
-"""The database of a store as a SQLite file. A change is on disk before it is acknowledged."""
+"""The SQLite database backend. Writes are synced to disk before they are acknowledged."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def _named_parameters(values: Sequence[Any]) -> dict[str, Any]:
 
 
 class MemoryDatabase(Database):
-    """A new database in memory for each writer, and an empty one for each reader."""
+    """An in-memory backend in which every connection opens a new, empty database."""
 
     def __str__(self) -> str:
         return "memory"
@@ -101,7 +101,7 @@ class MemoryDatabase(Database):
 
 @dataclass(frozen=True, slots=True)
 class SqliteFile(Database):
-    """A SQLite file, which the first writer creates. Only one writer holds its lock file."""
+    """A SQLite database file, created on first write. A lock file enforces a single writer."""
 
     path: Path
 

@@ -18,7 +18,7 @@ from tondo.training.gallery.search import (
 )
 
 _FEW = 1_000
-"""Fewer matches than this are collected and sorted; more are scanned in order to fill a page."""
+"""Below this many matches, a query sorts them instead of scanning the index in order."""
 _ID = "SELECT id FROM entries WHERE family = $1 AND version = $2"
 
 
@@ -34,8 +34,8 @@ def upsert(db: Connection, version: ModelVersion, aliases: Iterable[str]) -> Non
 
 def add(db: Connection, versions: Sequence[ModelVersion], aliases: Iterable[str] = ()) -> None:
     """Adds new versions to the search index."""
-    last = db.execute("SELECT max(id) FROM entries").fetchone()[0] or 0
-    entries = list(enumerate(versions, last + 1))
+    max_id = db.execute("SELECT max(id) FROM entries").fetchone()[0] or 0
+    entries = list(enumerate(versions, max_id + 1))
     rows = [(id, version.family, version.version) for id, version in entries]
     db.executemany("INSERT INTO entries VALUES ($1, $2, $3)", rows)
     _add_facts(db, entries, aliases)
@@ -60,13 +60,15 @@ def _sortable(expression: str) -> str:
 def find(db: Connection, search: Search) -> list[tuple[str, int]]:
     """Returns the family and number of each matching version, in sort order."""
     # Ids are in the order of creation, and so are the facts with the same name and value.
-    is_by_age = search.sort == "created" and all(c.name != "created" for c in search.conditions)
-    keys = ["s.id"] if is_by_age else ["s.value", "s.id"]
+    is_creation_order = search.sort == "created" and all(
+        c.name != "created" for c in search.conditions
+    )
+    keys = ["s.id"] if is_creation_order else ["s.value", "s.id"]
     params = Parameters()
-    source, tests = _candidates(db, search, is_by_age, params)
-    tests += [_condition_sql(each, search, params) for each in search.conditions]
-    tests += [_pagination_sql(db, search, keys, params)] if search.after else []
-    where = " AND ".join(["e.id = s.id", *tests])
+    source, predicates = _candidates(db, search, is_creation_order, params)
+    predicates += [_condition_sql(each, search, params) for each in search.conditions]
+    predicates += [_pagination_sql(db, search, keys, params)] if search.after else []
+    where = " AND ".join(["e.id = s.id", *predicates])
     limit = NO_LIMIT if search.limit is None else search.limit
     order = ", ".join(f"{key} {'DESC' if search.descending else 'ASC'}" for key in keys)
     query = (
@@ -77,15 +79,15 @@ def find(db: Connection, search: Search) -> list[tuple[str, int]]:
 
 
 def _candidates(
-    db: Connection, search: Search, is_by_age: bool, params: Parameters
+    db: Connection, search: Search, is_creation_order: bool, params: Parameters
 ) -> tuple[str, list[str]]:
     """Returns the most selective SQL source ``s`` that contains all matches, and its filters."""
     sizes = [(_count(db, each), each.sign != "=", i) for i, each in enumerate(search.conditions)]
     count, is_range, best = min(sizes, default=(_FEW, True, 0))
-    if is_by_age and not is_range:
+    if is_creation_order and not is_range:
         return "facts s", [_comparison_sql(search.conditions[best], params, "s.")]
-    table = "entries s" if is_by_age else "facts s"
-    sorted_by = [] if is_by_age else [f"s.name = {params.bind(search.sort)}"]
+    table = "entries s" if is_creation_order else "facts s"
+    sorted_by = [] if is_creation_order else [f"s.name = {params.bind(search.sort)}"]
     if count >= _FEW or search.conditions[best].name == search.sort:
         return table, sorted_by
     predicate = _comparison_sql(search.conditions[best], params)
@@ -104,7 +106,7 @@ def names(db: Connection) -> list[str]:
 
 
 def _count(db: Connection, condition: Condition) -> int:
-    """Counts the facts that match a condition, up to a cap. Slow conditions return the cap."""
+    """Counts a condition's matches, up to a limit. Unindexed operators return the limit."""
     if condition.sign in ("!=", "~"):
         return _FEW
     params = Parameters()
@@ -118,11 +120,11 @@ def _condition_sql(condition: Condition, search: Search, params: Parameters) -> 
     if condition.name == search.sort:
         return _comparison_sql(condition, params, "s.")
     predicate = _comparison_sql(condition, params)
-    test = f"EXISTS (SELECT 1 FROM facts WHERE id = s.id AND {predicate})"
+    exists_sql = f"EXISTS (SELECT 1 FROM facts WHERE id = s.id AND {predicate})"
     if condition.sign != "!=":
-        return test
+        return exists_sql
     equal = _condition_sql(replace(condition, sign="="), search, params)
-    return f"{test} AND NOT {equal}"
+    return f"{exists_sql} AND NOT {equal}"
 
 
 def _comparison_sql(condition: Condition, params: Parameters, of: str = "") -> str:

@@ -1,4 +1,4 @@
-"""A file lock that admits one writer at a time, across processes."""
+"""An exclusive cross-process file lock for writers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.features.errors import Conflict
 
 
 class WriterLock:
-    """A lock that is held until ``release`` or the end of the process, crashes included.
+    """An exclusive file lock that is released automatically if the process exits or crashes.
 
     Raises Conflict with the name of the holder if it is already held, even by this process.
     """

@@ -1,4 +1,4 @@
-"""The contents of the registry: immutable, numbered model versions, and moves of aliases."""
+"""The model registry's record types: immutable model versions and alias changes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MAX_VERSION_DIGITS = 18
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """One metric of a version on a split, or on one segment of it.
+    """A metric value for a model version, measured on a split or a segment.
 
     ``value`` is None if the metric is undefined, like the AUC of a single class.
     """
@@ -32,10 +32,10 @@ class Metric:
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """The origin of a version: code, data, features, parents and environment.
+    """A model version's provenance: code, data, features, parents and environment.
 
-    ``snapshots`` maps lake tables to snapshot ids, ``features`` maps views to fingerprints.
-    ``origin`` says which version of another installation it was imported from, if any.
+    ``snapshots`` maps lake tables to snapshot IDs, and ``features`` maps views to fingerprints.
+    ``origin`` identifies the source version if it was imported from another installation.
     """
 
     run_id: str = ""
@@ -53,13 +53,17 @@ class Lineage:
 
 @dataclass(frozen=True, slots=True)
 class ModelVersion:
-    """A version of a model family. A draft has ``version`` 0 until the registry numbers it.
+    """A version of a model family. All timestamps are UTC µs.
 
-    ``digest`` is the address of the package. ``inputs`` lists what a request must contain,
-    ``profile`` has the measured cost of a prediction. ``evaluation`` is the digest of the numbers
-    on its evaluation page, empty for versions of release 0.1. Times are UTC µs.
+    Only ``labels`` and ``pruned_at`` can change after registration.
 
-    Only ``labels`` and ``pruned_at`` can change later; the latter is when the package was deleted.
+    Attributes:
+        digest: The package's content digest.
+        inputs: The inputs that a request must contain.
+        profile: The measured cost of a prediction.
+        version: The version number, or 0 for an unregistered draft.
+        evaluation: The digest of the evaluation page's data; empty in release 0.1.
+        pruned_at: When the package was deleted, or None.
     """
 
     family: str
@@ -88,7 +92,7 @@ class ModelVersion:
 
     @property
     def target(self) -> str:
-        """The definition of the training label as a string; "" if an older release created it."""
+        """The training label's definition, or "" for versions created by older releases."""
         return str(self.inputs.get("label", ""))
 
     def package(self, part: str = "") -> str:
@@ -96,7 +100,7 @@ class ModelVersion:
         return f"{self.digest}/{part}" if part else self.digest
 
     def metric(self, name: str, split: str = "test", segment: str = "") -> float | None:
-        """The value of one metric, or None if it was not measured."""
+        """Returns a metric's value, or None if it was not measured."""
         key = (name, split, segment)
         return next((m.value for m in self.metrics if (m.name, m.split, m.segment) == key), None)
 
@@ -108,7 +112,10 @@ class ModelVersion:
 
 @dataclass(frozen=True, slots=True)
 class AliasMove:
-    """One move of an alias. ``previous`` is None if it was new, ``to`` if it was removed."""
+    """A change to the version that an alias points to.
+
+    ``previous`` is None if the alias was created, and ``to`` is None if it was removed.
+    """
 
     family: str
     alias: str
@@ -120,7 +127,7 @@ class AliasMove:
 
 
 def check_whole(version: ModelVersion) -> None:
-    """Raises Conflict for a version whose package was pruned."""
+    """Raises Conflict if a version's package has been pruned."""
     if version.pruned_at is not None:
         raise Conflict(
             f"the package of {version.name} was pruned; only its metadata remains",
@@ -169,7 +176,7 @@ def read_reference(text: str) -> tuple[str, int | str | None]:
     ):
         raise BadInput(
             f"{text!r} is not a valid model reference",
-            "Write FAMILY, FAMILY:VERSION or FAMILY@ALIAS, e.g. flights.arrival_delay@champion.",
+            "Use FAMILY, FAMILY:VERSION or FAMILY@ALIAS, e.g. flights.arrival_delay@champion.",
         )
     return family, int(number) if colon else None
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 
 def placeholders(count: int, start: int = 1) -> str:
-    """A comma-separated list of ``count`` placeholders, numbered from ``start``."""
+    """Returns ``count`` comma-separated placeholders, numbered from ``start``."""
     return ", ".join(f"${number}" for number in range(start, start + count))
 
 
 class Parameters:
-    """Collects the values of a statement that is assembled from parts.
+    """Collects bind parameters for a SQL statement that is built from several parts.
 
     The parts can be joined in any order, but PostgreSQL requires every placeholder to be used.
     """

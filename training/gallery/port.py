@@ -17,7 +17,7 @@ class Gallery(Protocol):
     """
 
     def create(self, draft: ModelVersion) -> ModelVersion:
-        """Registers a draft under the next number, atomically with its audit entry.
+        """Registers a draft as the next version, and writes its audit entry atomically.
 
         If the run has already registered the same package, returns that version. Raises BadInput
         for an invalid draft, and Conflict if the run has registered another package.
@@ -29,11 +29,11 @@ class Gallery(Protocol):
         ...
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
-        """All versions of one family or of all families, ordered by family and number."""
+        """Returns all versions sorted by family and number, optionally filtered by family."""
         ...
 
     def families(self) -> tuple[str, ...]:
-        """The names of all families, sorted."""
+        """Returns the sorted names of all model families."""
         ...
 
     def search(self, search: Search) -> tuple[ModelVersion, ...]:
@@ -43,9 +43,9 @@ class Gallery(Protocol):
     def label(
         self, family: str, version: int, labels: Mapping[str, str | None], *, actor: str = ""
     ) -> ModelVersion:
-        """Sets labels of a version, or removes those that are None; returns the version.
+        """Updates a version's labels and returns the version. A None value removes a label.
 
-        Raises NotFound for an unknown version, BadInput for a bad name.
+        Raises NotFound for an unknown version, and BadInput for an invalid label name.
         """
         ...
 
@@ -80,7 +80,7 @@ class Gallery(Protocol):
         ...
 
     def history(self, family: str) -> tuple[AliasMove, ...]:
-        """Every move of the family's aliases, oldest first."""
+        """Returns a family's alias changes, oldest first."""
         ...
 
 
@@ -92,9 +92,12 @@ class Audit(Protocol):
         ...
 
     def position(self) -> int:
-        """The position of the latest entry; 0 if there is none."""
+        """Returns the latest entry's position, or 0 if the log is empty."""
         ...
 
     def verify(self) -> int:
-        """Counts the entries. Raises DamagedData if an entry or a version was tampered with."""
+        """Verifies the audit log and returns the number of entries.
+
+        Raises DamagedData if an entry or a version was tampered with.
+        """
         ...

@@ -119,7 +119,7 @@ def check_search(search: Search) -> None:
             )
     if search.sort in MULTI_VALUED:
         raise BadInput(
-            f"versions cannot be sorted by {search.sort}: each can have several",
+            f"versions cannot be sorted by {search.sort}: it can have several values",
             "Sort by a metric, a parameter or created.",
         )
 

@@ -1,4 +1,4 @@
-"""The model registry in a database. A change is on disk before it is acknowledged."""
+"""The SQL-backed model registry. Writes are durable before they are acknowledged."""
 
 from __future__ import annotations
 
@@ -115,15 +115,15 @@ class SqlGallery(Gallery, Audit):
     def create(self, draft: ModelVersion) -> ModelVersion:
         """Registers a draft. Concurrent calls are batched into one commit."""
         check_draft(draft)
-        waiting = _PendingDraft(draft, Future())
-        self._waiting.append(waiting)
+        pending = _PendingDraft(draft, Future())
+        self._waiting.append(pending)
         with self._mutex:  # the thread that holds the lock registers all queued drafts
-            if not waiting.version.done():
+            if not pending.version.done():
                 self._create_all([self._waiting.popleft() for _ in range(len(self._waiting))])
-        return waiting.version.result()
+        return pending.version.result()
 
     def _create_all(self, drafts: Sequence[_PendingDraft]) -> None:
-        """Registers drafts in one transaction; if that fails, each in its own."""
+        """Registers drafts in one transaction, and retries them individually if it fails."""
         try:
             with self._transaction():
                 versions = self._register([pending.draft for pending in drafts])
@@ -141,14 +141,16 @@ class SqlGallery(Gallery, Audit):
     def _register(self, drafts: Sequence[ModelVersion]) -> list[ModelVersion]:
         """Registers a batch of drafts, reading and writing each table once."""
         numbers, by_run = self._numbers(drafts), self._versions_by_run(drafts)
-        now, versions, new, changes = self._clock.now(), [], [], []
+        now, versions, new_versions, changes = self._clock.now(), [], [], []
         for draft in drafts:
             run = draft.family, draft.lineage.run_id
             version = by_run.get(run)
             if version is None:
                 numbers[draft.family] = numbers.get(draft.family, 0) + 1
                 version = replace(draft, version=numbers[draft.family], created_at=now)
-                new.append((version, orjson.dumps(to_data(version), option=orjson.OPT_SORT_KEYS)))
+                new_versions.append(
+                    (version, orjson.dumps(to_data(version), option=orjson.OPT_SORT_KEYS))
+                )
                 if draft.lineage.run_id:
                     by_run[run] = version
             elif version.digest != draft.digest:
@@ -158,11 +160,11 @@ class SqlGallery(Gallery, Audit):
                     "Start a new run for each version.",
                 )
             versions.append(version)
-        rows = [(v.family, v.version, v.digest, v.lineage.run_id, now, c) for v, c in new]
+        rows = [(v.family, v.version, v.digest, v.lineage.run_id, now, c) for v, c in new_versions]
         self._db.executemany("INSERT INTO versions VALUES ($1, $2, $3, $4, $5, $6)", rows)
-        index.add(self._db, [version for version, _ in new])
-        for version, content in new:
-            # The digest of its content reveals a later change.
+        index.add(self._db, [version for version, _ in new_versions])
+        for version, content in new_versions:
+            # The content digest makes later tampering detectable.
             digest = hashlib.sha256(content).hexdigest()
             data = {"digest": version.digest, "content": digest, "run": version.lineage.run_id}
             changes.append(_AuditChange(now, version.owner, "create", version.name, data))
@@ -170,7 +172,7 @@ class SqlGallery(Gallery, Audit):
         return versions
 
     def _numbers(self, drafts: Iterable[ModelVersion]) -> dict[str, int]:
-        """The latest version of each family that has one."""
+        """Returns the latest version number for each draft's family, omitting new families."""
         families = sorted({draft.family for draft in drafts})
         latest = "SELECT family, max(version) FROM versions"
         query = f"{latest} WHERE family IN ({placeholders(len(families))}) GROUP BY family"
@@ -179,7 +181,7 @@ class SqlGallery(Gallery, Audit):
     def _versions_by_run(
         self, drafts: Iterable[ModelVersion]
     ) -> dict[tuple[str, str], ModelVersion]:
-        """The versions that the runs of these drafts have registered, by family and run."""
+        """Returns the versions already registered by the drafts' runs, by (family, run ID)."""
         runs = sorted({draft.lineage.run_id for draft in drafts} - {""})
         families = sorted({draft.family for draft in drafts})
         if not runs:
@@ -357,9 +359,9 @@ class SqlGallery(Gallery, Audit):
         if move.to is not None:
             self._db.execute("INSERT INTO aliases VALUES ($1, $2, $3)", (*key, move.to))
         row = (*key, move.to, move.previous, move.at, move.actor, move.reason)
-        next = "(SELECT coalesce(max(position), 0) + 1 FROM alias_moves)"
+        next_position = "(SELECT coalesce(max(position), 0) + 1 FROM alias_moves)"
         self._db.execute(
-            f"INSERT INTO alias_moves VALUES ({next}, $1, $2, $3, $4, $5, $6, $7)", row
+            f"INSERT INTO alias_moves VALUES ({next_position}, $1, $2, $3, $4, $5, $6, $7)", row
         )
 
     def _record(self, *changes: _AuditChange) -> None:
@@ -426,7 +428,7 @@ class SqlGallery(Gallery, Audit):
 
 
 class MemoryGallery(SqlGallery):
-    """A registry in memory, for tests and experiments."""
+    """An in-memory model registry for tests and experiments."""
 
     def __init__(self, clock: Clock) -> None:
         super().__init__(MemoryDatabase(), clock)

@@ -1,4 +1,4 @@
-"""Files and folders on object storage, with verified copies on each node's own disk."""
+"""Object storage for files and folders, with a verified local cache on each node."""
 
 from tondo.training.stored.folders import StoredArtifacts, StoredFolders
 from tondo.training.stored.near import NearCopies

@@ -45,9 +45,9 @@ class StoredFolders:
         self._near = near
 
     def put(self, source: Path, name: str = "") -> str:
-        """Stores a file or folder in place of an earlier one, and returns its digest.
+        """Stores a file or folder, replacing any entry of that name, and returns its digest.
 
-        Without a ``name``, the digest is its name.
+        ``name`` defaults to the digest.
         """
         digest = tree_digest(source)
         name = name or digest
@@ -114,12 +114,12 @@ class StoredFolders:
         copies: dict[tuple[str, str], _StoredCopy] = {}
         for file in (self._storage.at(name) if name else self._storage).found():
             path = file.path.removeprefix(f"{self._storage.root}/")
-            name, id, *below = path.split("/")
-            is_listing = not below and id.endswith(_LISTING_SUFFIX) and file.size > 0
+            name, id, *subpath = path.split("/")
+            is_listing = not subpath and id.endswith(_LISTING_SUFFIX) and file.size > 0
             id = id.removesuffix(_LISTING_SUFFIX) if is_listing else id
             copy = copies.get((name, id), _StoredCopy(0, name, id))
-            at = max(copy.at, file.mtime_ns // 1_000 + SECOND)  # S3 truncates to seconds
-            copies[name, id] = _StoredCopy(at, name, id, copy.is_complete or is_listing)
+            modified_at = max(copy.at, file.mtime_ns // 1_000 + SECOND)  # S3 truncates to seconds
+            copies[name, id] = _StoredCopy(modified_at, name, id, copy.is_complete or is_listing)
         return list(copies.values())
 
     def _remove(self, copies: Iterable[_StoredCopy]) -> None:
@@ -131,7 +131,7 @@ class StoredFolders:
 
 
 class StoredArtifacts(ArtifactStore):
-    """Artifacts in folders whose names are their digests."""
+    """An artifact store backed by object storage, with entries named by digest."""
 
     def __init__(self, folders: StoredFolders) -> None:
         self._folders = folders

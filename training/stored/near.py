@@ -1,4 +1,4 @@
-"""Verified copies of stored files on this node's own disk, for all of its processes."""
+"""A verified local disk cache for object storage, shared by all processes on a node."""
 
 from __future__ import annotations
 
@@ -58,17 +58,17 @@ class NearCopies:
 
     def _trim(self) -> None:
         """Evicts copies over the size limit, and deletes partial copies left by crashes."""
-        used = 0
+        used_bytes = 0
         for path in sorted(self._copies.places(), key=_used_at, reverse=True):
             size = self._copies.size(path.name)
-            if used + size <= self._max_bytes or not self._remove_unused(path):
-                used += size
+            if used_bytes + size <= self._max_bytes or not self._remove_unused(path):
+                used_bytes += size
         for part in self._root.glob("*/.part-*"):
             if _used_at(part) < time.time() - _ABANDONED_SECONDS:
                 shutil.rmtree(part, ignore_errors=True)
 
     def _remove_unused(self, path: Path) -> bool:
-        """Removes a copy, unless a process holds it; returns whether it is gone."""
+        """Evicts a cached copy. Returns False if a process has locked it."""
         with suppress(FileNotFoundError):
             # NFS gives exclusive locks only on files that are open for writing.
             descriptor = os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR)
