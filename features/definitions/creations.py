@@ -35,7 +35,7 @@ _creations: ContextVar[list[Creation] | None] = ContextVar("creations", default=
 
 @contextmanager
 def recording(creations: list[Creation] | None) -> Iterator[None]:
-    """Appends every definition that is created in the block to the list; None records nothing."""
+    """Collects definitions created inside the block. Pass None to disable recording."""
     token = _creations.set(creations)
     try:
         yield

@@ -26,7 +26,7 @@ class Expect(ByValue):
 
     Args:
         rows: Conditions by description, such as ``{"the amount is positive": col("amount") > 0}``.
-            A row is set aside, with the reason, if a condition is false. Null is not false.
+            A row becomes a dead letter if a condition is false. A null result passes.
         keep: Whether rows that violate a rule still count toward features.
         most: Alert if more than this fraction of a day's rows violates a rule.
         daily: Alert if a day's row count is outside this ``(min, max)`` range.
@@ -60,7 +60,7 @@ class Expect(ByValue):
         if not 0 <= self.most < 1:
             raise DefinitionError(
                 f"expect=: {self.most} is not a valid fraction",
-                "Use a number from 0 to below 1, such as 0.01.",
+                "Use a number in [0, 1), such as 0.01.",
             )
         if self.daily is not None and (
             len(self.daily) < 2
@@ -68,7 +68,7 @@ class Expect(ByValue):
             or not 0 <= self.daily[0] <= self.daily[1]
         ):
             raise DefinitionError(
-                f"expect=: {self.daily} is not a range", "Write daily=(1_000, 50_000)."
+                f"expect=: {self.daily} is not a range", "Use daily=(1_000, 50_000)."
             )
         set_fields(self, rows=FrozenMap(self.rows))
         if self.unique is not None:
@@ -80,7 +80,7 @@ class Expect(ByValue):
             set_fields(self, unique=names)
 
     def check(self, source: str, columns: Mapping[str, DType]) -> None:
-        """Raises DefinitionError unless the rules are conditions over these columns."""
+        """Type-checks the rules against a source's columns. Raises DefinitionError."""
         for name in self.unique or ():
             if name in columns and (columns[name] == "float" or "<" in columns[name]):
                 raise DefinitionError(

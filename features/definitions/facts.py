@@ -1,4 +1,4 @@
-"""Facts: rows without an event time, such as a customer table, that are valid until replaced."""
+"""Support for fact sources, such as a customer table, whose rows have no event time."""
 
 from __future__ import annotations
 

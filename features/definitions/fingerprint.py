@@ -1,4 +1,4 @@
-"""Fingerprints of what definitions compute, regardless of descriptions and storage layout."""
+"""Computes fingerprints: hashes of definitions that ignore metadata and storage layout."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _FORMAT_FIELDS = frozenset(
 )
 """Source fields that describe the input format. Rows stored in the lake are converted only once."""
 _LAYOUT_FIELDS = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"})
-"""Fields of a source that describe its storage, and do not change any feature."""
+"""Source fields that configure storage and do not affect feature values."""
 
 
 def fingerprint_of(definition: Any) -> str:
-    """Returns the first 12 hex digits of the SHA-256 of the data that affects computed values."""
+    """Hashes a definition's computation and returns a 12-digit SHA-256 hex prefix."""
     return hashlib.sha256(canonical(fingerprint_data(definition))).hexdigest()[:12]
 
 
@@ -44,20 +44,20 @@ def _plan_signature(plan: ServicePlan) -> set[tuple[Any, ...]]:
     return {*stored, *computed, *((output.column, output.dtype) for output in plan.outputs)}
 
 
-def fingerprint_data(thing: Any) -> Any:
+def fingerprint_data(definition: Any) -> Any:
     """Returns the parts of a definition or plan that determine its values.
 
     Only the source columns that a view reads are included, so adding a column does not change the
     view's fingerprint.
     """
-    data = strip_metadata(to_data(thing))
-    if isinstance(thing, (FeatureView, RequestView)):
-        features = ([name, strip_metadata(to_data(f))] for name, f in thing.features.items())
+    data = strip_metadata(to_data(definition))
+    if isinstance(definition, (FeatureView, RequestView)):
+        features = ([name, strip_metadata(to_data(f))] for name, f in definition.features.items())
         data["features"] = sorted(features)
-    if isinstance(thing, FeatureView):
-        data["source"] = _source_data(thing)
-    if isinstance(thing, ServicePlan):
-        for part, plan in zip(data["views"], thing.views, strict=True):
+    if isinstance(definition, FeatureView):
+        data["source"] = _source_data(definition)
+    if isinstance(definition, ServicePlan):
+        for part, plan in zip(data["views"], definition.views, strict=True):
             part["view"] = fingerprint_data(plan.view)
     return data
 
@@ -92,7 +92,7 @@ def _source_data(view: FeatureView) -> Any:
 
 
 def _join_data(source: Source, used_columns: set[str]) -> list[Any]:
-    """The joined features that are read, with their roles and keys."""
+    """Returns the fingerprint data for the joins that ``used_columns`` depend on."""
     joins = []
     for join in source.joined_views:
         features = [n for n in join.view.features if joined_column(join.role, n) in used_columns]

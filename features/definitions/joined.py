@@ -1,4 +1,4 @@
-"""Joined sources: rows that carry features of other entities, as of when each row became known."""
+"""Point-in-time joins that enrich a source's rows with other entities' features."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ def _has_enough_retention(view: FeatureView, keep: int | None) -> bool:
     if view.source.keep is None:
         return True
     windows = [each.window for each in view.aggregations.values() if each.window is not None]
-    reach = max((window + hop_of(window, view.hop) for window in windows), default=0)
-    return keep is not None and keep + reach <= view.source.keep
+    lookback = max((window + hop_of(window, view.hop) for window in windows), default=0)
+    return keep is not None and keep + lookback <= view.source.keep
 
 
 def joined_types(joins: Sequence[ViewRole]) -> dict[str, DType]:
@@ -79,7 +79,7 @@ def joined_column(role: str, feature: str) -> str:
 
 
 def check_keys(source: Source, columns: Mapping[str, DType]) -> None:
-    """Raises DefinitionError unless rows with these columns have the keys of all joined views."""
+    """Raises DefinitionError if a join key is missing or mistyped, or column names clash."""
     context = f"source {source.name!r}"
     for join in source.joined_views:
         for column, dtype in zip(join.key_columns, join.view.entity.types, strict=True):
@@ -126,10 +126,10 @@ def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
 
 
 def upstream_sources(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:
-    """Returns these sources and the sources of their joined columns, by table name."""
+    """Returns the given sources plus the sources they join with, keyed by table name."""
     tables: dict[str, Source] = {}
     for source, columns in sources.values():
         plan = join_plan(source, columns)
-        inner = () if plan is None else (view.view.source for view in plan.views)
-        tables |= {each.table: each for each in (source, *inner)}
+        joined_sources = () if plan is None else (view.view.source for view in plan.views)
+        tables |= {each.table: each for each in (source, *joined_sources)}
     return tables

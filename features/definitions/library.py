@@ -1,4 +1,4 @@
-"""All definitions of a project, by name; a name cannot have two definitions."""
+"""An in-memory registry of a project's definitions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ _KINDS = {
 
 
 class Library:
-    """Definitions by kind and name. Adding a definition also adds its dependencies."""
+    """A collection of definitions, indexed by kind and name.
+
+    Adding a definition also adds its dependencies.
+    """
 
     def __init__(self) -> None:
         self._definitions: dict[tuple[type, str], Definition] = {}
@@ -70,8 +73,8 @@ class Library:
                 )
 
     def _check_view_name_clash(self, definition: Definition) -> None:
-        twin = {FeatureView: RequestView, RequestView: FeatureView}.get(type(definition))
-        if twin is not None and (twin, definition.name) in self._definitions:
+        other_kind = {FeatureView: RequestView, RequestView: FeatureView}.get(type(definition))
+        if other_kind is not None and (other_kind, definition.name) in self._definitions:
             raise DefinitionError(
                 f"{definition.name!r} is both a feature view and a request view",
                 "Rename one of them, so that view:feature is unambiguous.",
@@ -84,12 +87,12 @@ class Library:
         of it. While a schema is unknown, only names are checked. ``within`` returns the context in
         which a definition is checked, for example to add its location to errors.
         """
-        served: set[str] = set()
+        checked_roles: set[str] = set()
         for service in self.services():
             with within(service):
-                served |= self._resolve(f"service {service.name!r}", service)
+                checked_roles |= self._resolve(f"service {service.name!r}", service)
         for view in self.request_views():
-            if view.name not in served:
+            if view.name not in checked_roles:
                 with within(view):
                     self._resolve(f"request view {view.name!r}", FeatureService(view.name, [view]))
 
@@ -104,9 +107,9 @@ class Library:
             raise DefinitionError(f"{context}: {error.what}", error.hint) from None
 
     def with_schemas(self, schemas: Mapping[str, Mapping[str, DType]]) -> Library:
-        """Returns a copy in which sources without a schema get one from ``schemas``, by name.
+        """Returns a copy with missing source schemas filled in from ``schemas``.
 
-        Raises DefinitionError if a view does not fit its table.
+        Raises DefinitionError if a view is incompatible with its table's schema.
         """
         library = Library()
         library.add(*(_with_schema(definition, schemas) for definition in self.definitions()))
@@ -143,23 +146,23 @@ class Library:
         return [each for each in self._definitions.values() if isinstance(each, kind)]
 
     def entity(self, name: str) -> Entity:
-        """The entity with this name. Raises NotFound with a hint."""
+        """Returns the named entity, or raises NotFound."""
         return self._get(Entity, name)
 
     def source(self, name: str) -> Source:
-        """The source with this name. Raises NotFound with a hint."""
+        """Returns the named source, or raises NotFound."""
         return self._get(Source, name)
 
     def view(self, name: str) -> FeatureView:
-        """The feature view with this name. Raises NotFound with a hint."""
+        """Returns the named feature view, or raises NotFound."""
         return self._get(FeatureView, name)
 
     def request_view(self, name: str) -> RequestView:
-        """The request view with this name. Raises NotFound with a hint."""
+        """Returns the named request view, or raises NotFound."""
         return self._get(RequestView, name)
 
     def service(self, name: str) -> FeatureService:
-        """The feature service with this name. Raises NotFound with a hint."""
+        """Returns the named feature service, or raises NotFound."""
         if (FeatureService, name) not in self._definitions and self._is_view_name(name):
             raise NotFound(
                 f"{name!r} is a view, not a feature service",
@@ -171,7 +174,7 @@ class Library:
         return any((kind, name) in self._definitions for kind in (FeatureView, RequestView))
 
     def any_view(self, name: str) -> FeatureView | RequestView:
-        """The feature view or request view with this name. Raises NotFound with a hint."""
+        """Returns the named feature view or request view, or raises NotFound."""
         for kind in (FeatureView, RequestView):
             view = self._definitions.get((kind, name))
             if isinstance(view, (FeatureView, RequestView)):
@@ -241,7 +244,7 @@ def _is_equivalent(a: Definition, b: Definition) -> bool:
 
 
 def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
-    """The definition or member of a service, with a schema for each source that has none."""
+    """Recursively fills in missing source schemas in a definition or service member."""
     if isinstance(definition, Source):
         if definition.joins:
             definition = replace(
@@ -271,17 +274,17 @@ def _rebind_source(view: FeatureView, source: Definition | None) -> FeatureView 
     try:
         if view.source.schema is None and source.schema is not None:
             view = replace(view, source=view.source.with_schema(source.schema))
-        moved = replace(view, source=replace(source, joins=view.source.joins))
+        rebound = replace(view, source=replace(source, joins=view.source.joins))
     except DefinitionError:
         return None
-    return moved if moved.fingerprint == view.fingerprint else None
+    return rebound if rebound.fingerprint == view.fingerprint else None
 
 
 def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
     """Returns the plan for a service, a service name, or refs such as ``view:feature,view:*``.
 
     Raises BadInput for an invalid reference, NotFound for an unknown name or fingerprint, and
-    DefinitionError for definitions that do not fit together.
+    DefinitionError for incompatible definitions.
     """
     check_type("resolve()", "library", library, Library)
     return resolve_service(library, service_of(library, refs))

@@ -1,4 +1,4 @@
-"""The resolved plan that every engine runs: what to aggregate, derive and return."""
+"""Execution plans, which list the features that an engine must compute and return."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ class OutputFeature(ByValue):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ViewPlan(ByValue):
-    """The plan for one view under a role: its aggregations, then its derived features in order.
+    """The execution plan for one feature view in a service.
 
-    ``key_columns`` are the spine's or request's columns, one for each key of the entity.
-    ``features`` are those needed outside the view: as outputs, or by a request view. ``dtypes`` has
-    every feature of the view.
+    Aggregations are computed first, then derived features in dependency order. ``key_columns`` are
+    the spine or request columns that contain the entity key. ``features`` lists the features that
+    are returned or read by a request view. ``dtypes`` covers all of the view's features.
     """
 
     role: str
@@ -76,10 +76,10 @@ class ViewPlan(ByValue):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RequestPlan(ByValue):
-    """A request view: its expressions in order, over its fields and stored features.
+    """The execution plan for a request view, with expressions in dependency order.
 
-    ``schema`` has the type of everything that the expressions may read: fields as ``x``, features
-    of the view as ``@feature``, features of other views and roles as ``@view:feature``.
+    ``schema`` maps each input to its type. Request fields appear as ``x``, the view's own features
+    as ``@feature``, and other views' features as ``@view:feature``.
     """
 
     view: RequestView
@@ -95,10 +95,10 @@ class RequestPlan(ByValue):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ServicePlan(Computed):
-    """Everything that an engine needs to serve a request or to join a spine.
+    """The execution plan for a feature service, used for both serving and offline joins.
 
-    ``requests`` are ordered so that each reads only stored features and earlier requests.
-    ``unread`` are key columns that a request must have although no view of the plan reads them.
+    ``requests`` is sorted in dependency order. ``unread`` lists key columns that are required in
+    requests but not used by any view in the plan.
     """
 
     name: str
@@ -139,13 +139,13 @@ def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     requests: list[RequestPlan] = []
     for request in reversed(plan.requests):  # each may read features of earlier ones
         requests.insert(0, _prune_request(request, needed))
-        needed |= {read for _, expr in requests[0].derived for read in read_features(expr)}
+        needed |= {used for _, expr in requests[0].derived for used in read_features(expr)}
     views = [_prune_view(view, needed) for view in plan.views]
-    read = tuple(view for view in views if view.features)
-    keys = {name for view in read for name in view.key_columns}
+    used = tuple(view for view in views if view.features)
+    keys = {name for view in used for name in view.key_columns}
     return replace(
         plan,
-        views=read,
+        views=used,
         requests=tuple(requests),
         outputs=outputs,
         defaults=FrozenMap({ref: v for ref, v in plan.defaults.items() if ref in needed}),

@@ -1,4 +1,4 @@
-"""Resolves a service into a plan: finds its features by name, and everything they depend on."""
+"""Resolves a service's feature references and their dependencies into an execution plan."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ if TYPE_CHECKING:
 
 Member = ViewRole | RequestView
 Features = dict[str, dict[str, None]]
-"""The names of features by role, in order."""
+"""Maps each role to an ordered set of feature names."""
 
 
 def service_of(library: Library, refs: str | FeatureService) -> FeatureService:
-    """Returns the service for a service object, a name, or refs such as ``view:feature,view:*``."""
+    """Converts a service name or refs such as ``view:feature,view:*`` to a FeatureService."""
     if isinstance(refs, FeatureService):
         return refs
     parts = tuple(part.strip() for part in refs.split(","))
@@ -86,7 +86,7 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
 
 
 class ServiceMembers:
-    """A service's views by role, with its ``outputs`` and all ``needed`` features.
+    """Resolves a service's views by role and tracks its output and required features.
 
     ``needed`` includes the features that request views read. The constructor checks every name and
     raises BadInput, NotFound or DefinitionError.
@@ -110,7 +110,7 @@ class ServiceMembers:
         if existing != member:
             raise DefinitionError(
                 f"{self._context}: {role!r} is the name of two different views",
-                "Give one of them another role with as_().",
+                "Use as_() to assign a different role to one of them.",
             )
         return existing
 
@@ -186,7 +186,7 @@ class ServiceMembers:
         return other, name
 
     def view_plans(self) -> Iterator[ViewPlan]:
-        """The plans for the feature views, in the order in which they were named."""
+        """Yields a plan for each feature view, in declaration order."""
         for role, member in self.by_role.items():
             if isinstance(member, ViewRole) and role in self.needed:
                 features = tuple(self.needed[role])
@@ -207,7 +207,7 @@ class ServiceMembers:
         if role in path:
             raise DefinitionError(
                 f"{self._context}: request views depend on each other: {' → '.join((*path, role))}",
-                "Move the shared feature into a view of its own.",
+                "Move the shared feature into a separate view.",
             )
         for ref in chain(*map(read_features, member.features.values())):
             if ":" in ref:
@@ -215,7 +215,7 @@ class ServiceMembers:
         order[role] = member
 
     def sources_without_schema(self) -> list[str]:
-        """The names of the sources without a schema yet."""
+        """Returns the names of sources whose schema is not known yet."""
         views = [m.view for m in self.by_role.values() if isinstance(m, ViewRole)]
         return sorted({v.source.name for v in views if v.source.is_open})
 
@@ -258,10 +258,10 @@ def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     for request in plan.requests:
         _with_units(request.view, request.features, quantities)
     dtypes = {output.column: output.dtype for output in plan.outputs}
-    measured = {
+    column_quantities = {
         each.column: quantities[each.ref] for each in plan.outputs if each.ref in quantities
     }
-    return Units(dtypes, measured=measured).convert(expr)
+    return Units(dtypes, measured=column_quantities).convert(expr)
 
 
 def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
@@ -312,7 +312,7 @@ def _strip_fingerprints(expr: Expr) -> Expr:
 
 
 def _role(ref: str) -> str:
-    """The role of the view in ``view@fingerprint:feature``."""
+    """Extracts the role name from a ``view@fingerprint:feature`` reference."""
     return short_name(ref.partition(":")[0].partition("@")[0])
 
 
@@ -341,7 +341,7 @@ def _all_dtypes(views: Iterable[ViewPlan], requests: Iterable[RequestPlan]) -> d
 def _check_columns(
     service: str, views: Iterable[ViewPlan], requests: Iterable[RequestPlan]
 ) -> None:
-    """Raises DefinitionError if a column of the spine would need two types."""
+    """Raises DefinitionError if views require conflicting types for a spine column."""
     keys = (zip(plan.key_columns, plan.view.entity.types, strict=True) for plan in views)
     fields = (plan.view.request.items() for plan in requests)
     dtypes: dict[str, DType] = {}

@@ -1,7 +1,7 @@
 """Converts definitions, expressions and plans to JSON-compatible data and back.
 
 The catalog and the model packages store this data, so no server has to import a project's Python.
-An object is stored as its fields: a mapping as pairs, which keep their order, a tuple as a list.
+Objects are stored field by field. Mappings become ordered lists of pairs, and tuples become lists.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def from_data(data: Any) -> Any:
 
 
 def canonical(data: Any) -> bytes:
-    """The data as canonical JSON, with sorted keys."""
+    """Serializes data to canonical JSON with sorted keys."""
     return orjson.dumps(data, option=orjson.OPT_SORT_KEYS)
 
 
@@ -88,7 +88,7 @@ def _decode_field(field: str, data: Any, form: _StoredForm) -> Any:
 
 
 def _encode_scalar(value: Any) -> Any:
-    """Wraps NaN and infinities, which JSON lacks, and maps, so that they stay distinguishable."""
+    """Encodes a value for JSON, wrapping non-finite floats and maps in tagged objects."""
     if isinstance(value, float) and not math.isfinite(value):
         return {"float": repr(value)}
     if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""Entities with their keys, and sources with their columns."""
+"""The ``Entity`` and ``Source`` definitions."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 DEAD_LETTERS = "_dead_letters"
 """The name suffix of the table that holds a source's rejected rows."""
 APPENDED = "__appended_at"
-"""The default ``available_at`` of a streamed source: when the log appended an event."""
+"""The log append timestamp column, which is a streamed source's default ``available_at``."""
 _SYSTEM_COLUMNS = frozenset({APPENDED, HELD_SINCE, ARRIVED})
 """Columns that Tondo adds, which input rows do not contain."""
 _EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
@@ -85,7 +85,7 @@ class Entity(ByValue):
         context = f"entity {self.name!r}"
         if not self.keys or len(set(self.keys)) != len(self.keys):
             raise DefinitionError(
-                f"{context} has no key column or a duplicate one", "List each key column once."
+                f"{context} has missing or duplicate key columns", "List each key column once."
             )
         if len(self.keys) != len(self.types):
             raise DefinitionError(
@@ -94,7 +94,7 @@ class Entity(ByValue):
             )
         if "float" in self.types:
             raise DefinitionError(
-                f"{context} has a float key", "Use int or str; NaN never matches."
+                f"{context} has a float key", "Use an int or str key, since NaN never matches."
             )
         if any("<" in dtype for dtype in self.types):
             raise DefinitionError(f"{context} has a list as its key", "Use a scalar type.")
@@ -107,20 +107,20 @@ class Source(ByValue):
     Args:
         name: The source's name.
         table: The lake table. With ``at``, it is set to the external table's address.
-        event_time: The column with each event's time. Without it, the rows are facts: rows of
+        event_time: The event timestamp column. Without it, the rows are facts: rows of
             the first load are valid for all time, and later rows from their arrival.
         stream: A stream name, or an external topic such as ``"kafka://broker:9092/orders"``,
             which is then stored in ``topic``.
-        available_at: The column with the time each event became known. Defaults to the event
+        available_at: The column with each event's arrival timestamp. Defaults to the event
             time or, with a stream, to an added column with the log's append time.
         schema: Column types by name. Defaults to the table's schema.
-        sequence: A column that orders events with equal times.
+        sequence: A column that breaks ties between events with equal timestamps.
         event_id: The column or columns that identify an event. Duplicates count once.
         lateness: An event is late if ``available_at - event_time`` exceeds this duration (µs).
         before_image: A bool column that is true for a row that cancels an earlier row, that is,
             the old row of an update or delete.
         keep: How long the lake retains rows after their event time (µs). None means forever.
-        times: The time zone of timestamps that have none, such as ``"Europe/Berlin"``.
+        times: The time zone of naive timestamps, such as ``"Europe/Berlin"``.
         dates: Whether a date such as 01/02/2025 is day-first or month-first.
         decimal: The decimal separator.
         encoding: The encoding of text files.
@@ -172,7 +172,7 @@ class Source(ByValue):
             if isinstance(value, list | set | dict | Expr) or is_array_like(value):
                 raise DefinitionError(
                     f"source {self.name!r}: {option}= takes the name of one column",
-                    f"Write {option}='some_column'.",
+                    f"Use {option}='some_column'.",
                 )
         if is_array_like(self.joins):
             check_type(f"source {self.name!r}", "joins", self.joins, tuple | list)
@@ -273,17 +273,17 @@ class Source(ByValue):
         if self.stream is not None:
             raise DefinitionError(
                 f"{prefix} in a stream, whose workers see no other partitions or loaded files",
-                f"Use event_id={self.unique_columns!r}, so that repeated events count once.",
+                f"Use event_id={self.unique_columns!r}, so that events are deduplicated.",
             )
         if self.has_facts:
             raise DefinitionError(
                 f"{prefix} without event_time=, because a repeated value may be an update",
-                "Remove unique=. Loads already report several rows for one key of a view.",
+                "Remove unique=. Duplicate entity keys are already reported during ingestion.",
             )
         if self.before_image is not None:
             raise DefinitionError(
                 f"{prefix} with before_image=, because updates and deletes repeat earlier rows",
-                "Remove unique=, and enforce it in the database that the changes come from.",
+                "Remove unique=, and enforce it in the upstream database.",
             )
 
     def _set_joins(self) -> None:
@@ -306,7 +306,7 @@ class Source(ByValue):
             if getattr(self, name) is not None:
                 raise DefinitionError(
                     f"source {self.name!r} has {name}=, but no event_time=",
-                    "Set event_time= to the column with each event's time.",
+                    "Set event_time= to the event timestamp column.",
                 )
         if self.available_at not in ("", HELD_SINCE):
             raise DefinitionError(
@@ -409,17 +409,17 @@ class Source(ByValue):
 
     @property
     def id_columns(self) -> tuple[str, ...]:
-        """The columns of the event id; none if the source declares no id."""
+        """The event id columns, or an empty tuple if ``event_id`` is not set."""
         return () if self.event_id is None else as_name_tuple(self.event_id)
 
     @property
     def unique_columns(self) -> tuple[str, ...]:
-        """The columns whose combination ``expect`` declares unique; none without that rule."""
+        """The columns in the ``unique`` constraint, or an empty tuple if it is not set."""
         return tuple(self.expect.unique or ()) if isinstance(self.expect, Expect) else ()
 
     @property
     def format(self) -> Format:
-        """The format options that the definition sets."""
+        """The source's file parsing options."""
         return Format(
             times=self.times,
             dates=self.dates,
@@ -487,6 +487,6 @@ class Source(ByValue):
 
 
 def future_event_reason(source: Source, tolerance: int) -> str:
-    """The reason for rejecting an event whose availability time is over ``tolerance`` µs ahead."""
+    """Returns the rejection reason for an event more than ``tolerance`` µs in the future."""
     margin = f"more than {duration(tolerance)} " if tolerance else ""
     return f"{source.available_at} is {margin}in the future"

@@ -18,7 +18,7 @@ from tondo.features.values.keys import key_bytes
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """An entity's key and the columns that may hold it.
+    """Matches the table rows that belong to one entity key.
 
     ``values`` are the key parts in their declared types (times in UTC µs). ``columns`` has one
     tuple of column names for each role that the entity has in a table. A list or map matches if any
@@ -42,11 +42,14 @@ class Subject:
         return replace(self, columns=tuple(dict.fromkeys(columns)))
 
     def with_feature_columns(self, features: Mapping[str, bool]) -> Subject:
-        """Adds feature columns to match on, each mapped to whether numbers in it can match."""
+        """Returns a copy that also searches feature columns for the key.
+
+        ``features`` maps each column to whether its numeric values can match.
+        """
         if len(self.values) > 1:
             return self
-        texts = frozenset(name for name, is_number in features.items() if not is_number)
-        return replace(self.within([*self.columns, *zip(features)]), text_only=texts)
+        string_columns = frozenset(name for name, is_number in features.items() if not is_number)
+        return replace(self.within([*self.columns, *zip(features)]), text_only=string_columns)
 
     def with_known_rows(self, rows: Iterable[pa.Table]) -> Subject:
         """Returns a copy that also matches rows equal to these rows."""
@@ -54,7 +57,7 @@ class Subject:
 
     @property
     def is_exact_as_float(self) -> bool:
-        """Whether every key part stays distinct from other integers when stored as a float."""
+        """Whether every numeric key part can be stored losslessly as a float."""
         floats = map(_as_float, self.values)
         return all(number is None or abs(number) < 2**53 for number in floats)
 
@@ -79,7 +82,7 @@ class Subject:
         return {names: values for names, values in keys.items() if values is not None}
 
     def columns_in(self, schema: pa.Schema) -> list[str]:
-        """The columns of a table that ``rows_of`` reads."""
+        """Returns the columns in ``schema`` that are needed to match rows."""
         extra = (rows.column_names for rows in self._known_rows_for(schema))
         return list(
             dict.fromkeys(
@@ -111,10 +114,10 @@ class Subject:
         for name, value in zip(names, values, strict=True):
             column = rows.column(name)
             if is_compound(column.type):
-                same = (
+                matches = (
                     _matches(cell, value, name in self.text_only) for cell in column.to_pylist()
                 )
-                parts.append(pa.array(same, pa.bool_()))
+                parts.append(pa.array(matches, pa.bool_()))
             else:
                 parts.append(pc.equal(column, pa.scalar(value, column.type)))
         return pc.fill_null(reduce(pc.and_, parts), False)
@@ -136,7 +139,7 @@ def is_among(rows: pa.Table, known_rows: pa.Table) -> Any:
 
 
 def is_compound(kind: pa.DataType) -> bool:
-    """Whether a column of this type cannot be compared with a key directly."""
+    """Whether an Arrow type is nested or dictionary-encoded."""
     return bool(pa.types.is_nested(kind) or pa.types.is_dictionary(kind))
 
 
@@ -145,7 +148,7 @@ def _is_number(kind: pa.DataType) -> bool:
 
 
 def _as_float(value: Any) -> float | None:
-    """The float that a key is stored as, such as 7.0 for "7" but not for "007"."""
+    """Converts a key part to a float. Returns None if that is lossy, as it is for "007"."""
     with suppress(ValueError, OverflowError):
         if str(value) == str(float(value)) or str(value) == str(int(value)):
             return float(value)

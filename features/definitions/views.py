@@ -1,4 +1,4 @@
-"""Feature views, request views and feature services, as frozen data.
+"""Immutable definitions of feature views, request views and feature services.
 
 Definitions compute nothing when created. Invalid arguments raise DefinitionError with a hint.
 """
@@ -111,17 +111,17 @@ class FeatureView(Computed):
             with error_context(f"{self.name}:{name}"):
                 check_parts(feature)
             return
-        columns = [read for read in feature.names() if not read.startswith("@")]
+        columns = [operand for operand in feature.names() if not operand.startswith("@")]
         if columns:
             raise DefinitionError(
                 f"{self.name}:{name} reads the column {columns[0]!r} without an aggregation",
-                f"Use last(col({columns[0]!r})), or ref('…') to another feature.",
+                f"Use last(col({columns[0]!r})), or reference another feature with ref('…').",
             )
-        external = [read[1:] for read in feature.names() if ":" in read]
+        external = [operand[1:] for operand in feature.names() if ":" in operand]
         if external:
             raise DefinitionError(
                 f"{self.name}:{name} refers to {external[0]!r} of another view",
-                "Combine features of several views in a RequestView.",
+                "Use a RequestView to combine features from different views.",
             )
 
     def _check_hop(self) -> None:
@@ -137,7 +137,7 @@ class FeatureView(Computed):
             )
 
     def _check_retention(self) -> None:
-        """Raises DefinitionError if the lake deletes events that a feature still has to count."""
+        """Raises DefinitionError if a window exceeds the source's retention period."""
         keep = self.source.keep
         if keep is None:
             return
@@ -165,7 +165,7 @@ class FeatureView(Computed):
         return evaluation_order(self.name, self.derived, self.aggregations)
 
     def dtypes(self) -> dict[str, DType]:
-        """The type of every feature. Raises DefinitionError naming the feature."""
+        """Infers each feature's type. Raises DefinitionError if a feature is invalid."""
         columns = self.source.view_columns
         self._check_keys(columns)
         dtypes = {}
@@ -203,7 +203,7 @@ class FeatureView(Computed):
         return tuple(dict.fromkeys([*names, *source.join_keys(names)]))
 
     def as_(self, role: str, key: Mapping[str, str]) -> ViewRole:
-        """Returns the view under another name, with its keys read from other columns.
+        """Returns an alias of the view that reads its entity keys from different columns.
 
         Args:
             role: The name to use for the view, such as ``"origin"``.
@@ -225,7 +225,7 @@ class FeatureView(Computed):
 
 
 def source_units(source: Source) -> Units:
-    """The converter for expressions over a source's rows; joined features keep their units."""
+    """Creates a unit converter for a source's columns, including joined features."""
     joined = {
         f"{join.role}__{name}": quantity
         for join in source.joined_views
@@ -261,7 +261,10 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ViewRole(ByValue):
-    """A view under another name, with its keys from other columns (entity key → column)."""
+    """An alias of a feature view, created by ``FeatureView.as_``.
+
+    ``key`` maps entity keys to the request or spine columns to read them from.
+    """
 
     view: FeatureView
     role: str
@@ -282,13 +285,13 @@ class ViewRole(ByValue):
 
     @property
     def key_columns(self) -> tuple[str, ...]:
-        """The columns of a request or spine that hold the entity's keys, in the same order."""
+        """The request or spine column for each entity key, in key order."""
         return tuple(self.key.get(key, key) for key in self.view.entity.keys)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class RequestView(Computed):
-    """Features computed for each request, from its fields, its time and other features.
+    """On-demand features computed from request fields, the query time and other features.
 
     Args:
         name: The view's name, as used in ``view:feature`` references.
@@ -330,7 +333,7 @@ class RequestView(Computed):
                 f"{self.name}:{name} is an aggregation, but a request has no history",
                 "Move it to a FeatureView.",
             )
-        for column in (read for read in feature.names() if not read.startswith("@")):
+        for column in (operand for operand in feature.names() if not operand.startswith("@")):
             if column not in self.request:
                 raise DefinitionError(
                     f"{self.name}:{name} reads {column!r}, which is not a field of the request",
@@ -339,7 +342,7 @@ class RequestView(Computed):
 
     @property
     def reads_other_views(self) -> bool:
-        """Whether a feature refers to a feature of another view."""
+        """Whether any feature references another view."""
         return any(":" in read for f in self.features.values() for read in f.names())
 
     def evaluation_order(self) -> tuple[str, ...]:
@@ -374,7 +377,7 @@ class FeatureService(ByValue):
         on_stale: How to handle stale features: ``"default"`` or ``"error"``.
         clock: ``"wall"`` or ``"replay"``.
         defaults: Default values by ``view:feature``.
-        lag: A duration. Joins return features as they were this much earlier.
+        lag: A duration that offline joins subtract from each query time.
     """
 
     name: str
@@ -420,7 +423,7 @@ def _validate_default(context: str, ref: str, value: Any) -> Any:
     if not says_microseconds(str(ref)):
         raise DefinitionError(
             f"{context}: the default of {ref} is a duration, but features are plain numbers",
-            "Write it in the feature's unit. A difference of times is in seconds: "
+            "Convert it to the feature's unit. Time differences are in seconds, as in "
             "days(7) / seconds(1).",
         )
     return plain(length)

@@ -1,4 +1,4 @@
-"""Specifications of aggregations: frozen data that computes nothing."""
+"""Declarative aggregations, such as ``sum`` and ``count``, and their type checks."""
 
 from __future__ import annotations
 
@@ -60,9 +60,10 @@ class Aggregation(ByValue, SuggestsMethods):
         return {name: derive.format(name) for name in method_names(Expr)} | _METHOD_HINTS
 
     def over(self, window: int | timedelta) -> Aggregation:
-        """Aggregates only the events of the last ``window``, such as ``days(7)``.
+        """Returns a copy that aggregates over a sliding window, replacing any existing window.
 
-        It replaces an earlier window, so one aggregation can be the template for several.
+        Args:
+            window: The window length, such as ``days(7)``.
         """
         length = validate_duration(f"{self.kind}().over({window!r})", "", window)
         if type(length) is int and is_round_in_another_unit(length):
@@ -70,15 +71,19 @@ class Aggregation(ByValue, SuggestsMethods):
         return replace(self, window=plain(length))
 
     def where(self, condition: Expr, *more: Never) -> Aggregation:
-        """Aggregates only the events for which the condition is true; null counts as false."""
+        """Returns a copy that aggregates only the events matching a condition.
+
+        Args:
+            condition: A boolean expression. Null is treated as false.
+        """
         if more:
             raise DefinitionError("where() takes one condition", "Write where((…) & (…)).")
         if not isinstance(condition, Expr):
             raise DefinitionError(
                 f"where({condition!r}) is not an expression", "Write where(col('x') > 0)."
             )
-        both = condition if self.condition is None else self.condition & condition
-        return replace(self, condition=both)
+        combined = condition if self.condition is None else self.condition & condition
+        return replace(self, condition=combined)
 
     def by(self, column: str, *more: Never) -> Aggregation:
         """Groups the events by a column; the result is a map with one value for each group."""
@@ -87,7 +92,7 @@ class Aggregation(ByValue, SuggestsMethods):
         if self.group is not None:
             raise DefinitionError(
                 f"{self.kind}() is already grouped by {self.group!r}",
-                "Group by one column. For two, use a column that combines them.",
+                "Group by one column. To group by two, combine them into a single column first.",
             )
         grouped = replace(self, group=column)
         return grouped.by(*more) if more else grouped
@@ -150,12 +155,15 @@ def count(value: Any = None) -> Aggregation:
 
 
 def sum(value: Any) -> Aggregation:
-    """The sum of the non-null values; null if there are none."""
+    """Sums the non-null values of an expression. The result is null if there are none."""
     return _aggregate("sum", value)
 
 
 def mean(value: Any) -> Aggregation:
-    """The mean of the non-null values (true counts 1, false 0); null if there are none."""
+    """Averages the non-null values of an expression.
+
+    Booleans are treated as 1 and 0. The result is null if there are no values.
+    """
     return _aggregate("mean", value)
 
 
@@ -170,42 +178,59 @@ def max(value: Any) -> Aggregation:
 
 
 def variance(value: Any) -> Aggregation:
-    """The sample variance (n - 1); null for fewer than two values."""
+    """Computes the sample variance. The result is null for fewer than two values."""
     return _aggregate("variance", value)
 
 
 def stddev(value: Any) -> Aggregation:
-    """The sample standard deviation (n - 1); null for fewer than two values."""
+    """Computes the sample standard deviation. The result is null for fewer than two values."""
     return _aggregate("stddev", value)
 
 
 def first(value: Any, k: int | None = None) -> Aggregation:
-    """The first non-null value, or a list of the first ``k``, oldest first."""
+    """Selects the earliest non-null value.
+
+    Args:
+        value: The expression to aggregate.
+        k: If set, the result is a list of the earliest ``k`` values, oldest first.
+    """
     return _aggregate("first", value, k=k if k is None else _validate_k("first", k))
 
 
 def last(value: Any, k: int | None = None) -> Aggregation:
-    """The last non-null value, or a list of the last ``k``, newest first."""
+    """Selects the most recent non-null value.
+
+    Args:
+        value: The expression to aggregate.
+        k: If set, the result is a list of the latest ``k`` values, newest first.
+    """
     return _aggregate("last", value, k=k if k is None else _validate_k("last", k))
 
 
 def distinct(value: Any) -> Aggregation:
-    """The exact number of distinct non-null values; above 10,000 the state is ``error``."""
+    """Counts distinct non-null values exactly.
+
+    The feature enters the ``error`` state above 10,000 distinct values. Use ``approx_distinct`` for
+    higher cardinalities.
+    """
     return _aggregate("distinct", value)
 
 
 def top_k(value: Any, k: int) -> Aggregation:
-    """The ``k`` largest non-null values, largest first, duplicates kept."""
+    """Lists the ``k`` largest non-null values in descending order, including duplicates."""
     return _aggregate("top_k", value, k=_validate_k("top_k", k))
 
 
 def histogram(value: Any) -> Aggregation:
-    """A map from value to count; above 1,000 values the state is ``error``."""
+    """Counts the occurrences of each value, as a map from value to count.
+
+    The feature enters the ``error`` state above 1,000 distinct values.
+    """
     return _aggregate("histogram", value)
 
 
 def approx_distinct(value: Any) -> Aggregation:
-    """The number of distinct non-null values, with a standard error of 1.6%."""
+    """Estimates the number of distinct non-null values, with a standard error of 1.6%."""
     return _aggregate("approx_distinct", value)
 
 
@@ -220,7 +245,7 @@ def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
     if not has_items or not all(type(q) in (int, float) and 0 <= q <= 1 for q in quantiles):
         raise DefinitionError(
             f"approx_quantiles(…, {quantiles!r}) needs a list of numbers from 0 to 1",
-            "Write, for example, [0.5, 0.9].",
+            "Pass a list such as [0.5, 0.9].",
         )
     return _aggregate("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
 
@@ -231,7 +256,7 @@ def check_parts(aggregation: Aggregation) -> None:
         if uses_query_time(expression):
             raise DefinitionError(
                 "query_time() cannot be used inside an aggregation",
-                "Aggregate a time, then subtract it from query_time() in a derived feature.",
+                "Aggregate a timestamp, then subtract it from query_time() in a derived feature.",
             )
         refs = [name for name in expression.names() if name.startswith("@")]
         if refs:
@@ -242,13 +267,13 @@ def check_parts(aggregation: Aggregation) -> None:
 
 
 def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
-    """The type of the aggregated expression; ``int`` for ``count()`` without one.
+    """Type-checks an aggregation and returns its input type (``int`` for a bare ``count()``).
 
-    Raises DefinitionError if a part does not fit the columns or the kind.
+    Raises DefinitionError if the expression, filter or grouping column is invalid.
     """
     check_parts(aggregation)
     if aggregation.condition is not None and infer(aggregation.condition, schema) != "bool":
-        raise DefinitionError("where() needs a condition", "Write, for example, col('x') > 0.")
+        raise DefinitionError("where() needs a condition", "Pass a comparison like col('x') > 0.")
     if aggregation.group is not None:
         _check_group(aggregation.group, schema)
     return _infer_value_dtype(aggregation, schema)
@@ -295,9 +320,9 @@ def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
 
 
 def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
-    """The type of the result: a map if the aggregation is grouped."""
-    single = _ungrouped_dtype(aggregation, value_dtype(aggregation, schema))
-    return f"map<str,{single}>" if aggregation.group else single
+    """Returns an aggregation's result type, which is a map if it is grouped."""
+    dtype = _ungrouped_dtype(aggregation, value_dtype(aggregation, schema))
+    return f"map<str,{dtype}>" if aggregation.group else dtype
 
 
 def _ungrouped_dtype(aggregation: Aggregation, value: DType) -> DType:
@@ -325,7 +350,7 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
         if aggregation.group is not None:
             raise DefinitionError(
                 f"{prefix} a map would keep empty groups",
-                "Write a feature with where(…) for each group that matters.",
+                "Define a separate feature with where(…) for each group you need.",
             )
         if ttl is not None and aggregation.window is None:
             raise DefinitionError(
@@ -335,9 +360,9 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
 
 
 def check_infallible(aggregation: Aggregation, schema: Mapping[str, DType]) -> None:
-    """Raises DefinitionError for an expression that can fail: a failure cannot be reversed."""
+    """Rejects expressions that can fail, because a before-image cannot undo an error."""
     if any(can_fail(annotate_types(part, schema)) for part in aggregation.expressions()):
         raise DefinitionError(
             "this expression can fail, which a source with before_image= could not reverse",
-            "Compute with floats, or in a derived feature.",
+            "Use float arithmetic, or move the calculation to a derived feature.",
         )

@@ -1,4 +1,4 @@
-"""The error for a method that an expression, an aggregation or a ``when`` builder does not have."""
+"""Helpful errors for unknown methods on expressions, aggregations and ``when`` builders."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.features.values.naming import did_you_mean
 
 
 class UnknownAttribute(DefinitionError, AttributeError):
-    """A definition uses a method that does not exist; ``hasattr`` still works as usual."""
+    """Raised for an unknown method. Subclasses AttributeError so that ``hasattr`` works."""
 
 
 class SuggestsMethods:
@@ -35,5 +35,5 @@ class SuggestsMethods:
 
 def method_names(value: object) -> list[str]:
     """The public methods of an object or class."""
-    data = {each.name for each in fields(value)} if is_dataclass(value) else set()
-    return [name for name in dir(value) if not name.startswith("_") and name not in data]
+    field_names = {each.name for each in fields(value)} if is_dataclass(value) else set()
+    return [name for name in dir(value) if not name.startswith("_") and name not in field_names]

@@ -1,7 +1,7 @@
-"""Compiles expressions into functions over Arrow columns, for batch jobs.
+"""Compiles expressions into vectorized functions over Arrow columns, for batch jobs.
 
-Numbers and times are computed by NumPy. Where its results could differ (text, logarithms, parsing),
-the scalar functions of the row form are used.
+Numeric and timestamp operations use NumPy. String operations, logarithms and parsing reuse the row
+compiler's scalar functions, so that both compilers produce identical results.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _VECTORS = ("list<float>", "list<int>")
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One computed column; a value in the state ``error`` is null in ``values``.
+    """A computed column with an error mask. Rows that failed are null in ``values``.
 
     ``errors`` is a mask of the same length, or None if there are no errors.
     """
@@ -81,11 +81,11 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
         (name,) = _input_names(tree)
         return lambda columns, q: Column(as_dtype(columns[name], tree.dtype), None)
     step = _compile(tree)
-    reads = {name: schema[name] for name in _input_names(tree)}
+    input_types = {name: schema[name] for name in _input_names(tree)}
     needs_query_time = uses_query_time(expr)
 
     def run(columns: Mapping[str, pa.Array], q: pa.Array) -> Column:
-        cells = {name: from_array(columns[name], dtype) for name, dtype in reads.items()}
+        cells = {name: from_array(columns[name], dtype) for name, dtype in input_types.items()}
         if needs_query_time:
             cells[_QUERY_TIME] = from_array(q, "time")
         with np.errstate(all="ignore"):
@@ -103,7 +103,7 @@ def _input_names(tree: TypedExpr) -> set[str]:
 
 
 def from_array(array: pa.Array | pa.ChunkedArray, dtype: DType) -> Cells:
-    """An Arrow column as NumPy values and a null mask."""
+    """Converts an Arrow column to NumPy values and a null mask."""
     array = as_dtype(array, dtype)
     nulls = np.asarray(array.is_null().to_numpy(zero_copy_only=False), dtype=bool)
     return Cells(_values(array, dtype), nulls, np.zeros(len(array), dtype=bool))
@@ -121,7 +121,7 @@ def _values(array: pa.Array, dtype: DType) -> Array:
 
 
 def _vectors(lists: pa.ListArray) -> Array:
-    """Lists of numbers as NumPy arrays, which take much less memory than Python lists."""
+    """Converts numeric lists to NumPy arrays, which use less memory than Python lists."""
     numbers = lists.values.to_numpy()
     vectors = np.empty(len(lists), dtype=object)
     for row, (start, end) in enumerate(pairwise(lists.offsets.to_pylist())):
@@ -130,12 +130,15 @@ def _vectors(lists: pa.ListArray) -> Array:
 
 
 def _to_column(cells: Cells, dtype: DType) -> Column:
-    hidden = cells.nulls | cells.errors
+    mask = cells.nulls | cells.errors
     if dtype in NUMPY:
-        values = pa.array(cells.values, mask=hidden)
+        values = pa.array(cells.values, mask=mask)
         values = values.cast(to_arrow(dtype)) if values.type != to_arrow(dtype) else values
     else:
-        items = [None if hide else value for value, hide in zip(cells.values, hidden, strict=True)]
+        items = [
+            None if is_masked else value
+            for value, is_masked in zip(cells.values, mask, strict=True)
+        ]
         values = pa.array(items, type=to_arrow(dtype))
     return Column(values, cells.errors if cells.errors.any() else None)
 
@@ -162,8 +165,8 @@ def _constant(value: Any, dtype: DType) -> _Step:
     def step(cells: Environment, size: int) -> Cells:
         kind = NUMPY.get(dtype, object)
         filler = value if value is not None else (None if kind is object else 0)
-        none = np.zeros(size, dtype=bool)
-        return Cells(np.full(size, filler, dtype=kind), none | (value is None), none)
+        all_false = np.zeros(size, dtype=bool)
+        return Cells(np.full(size, filler, dtype=kind), all_false | (value is None), all_false)
 
     return step
 
@@ -296,9 +299,9 @@ def _int_sub(a: Array, b: Array) -> tuple[Array, None, Mask]:
 
 def _int_mul(a: Array, b: Array) -> tuple[Array, None, Mask]:
     product = a * b
-    safe = np.where(b == 0, 1, b)
-    wrapped = (b != 0) & (product // safe != a)
-    return product, None, wrapped | _min_by_minus_one(a, b) | _min_by_minus_one(b, a)
+    divisor = np.where(b == 0, 1, b)
+    overflow = (b != 0) & (product // divisor != a)
+    return product, None, overflow | _min_by_minus_one(a, b) | _min_by_minus_one(b, a)
 
 
 def _min_by_minus_one(a: Array, b: Array) -> Mask:
@@ -314,8 +317,8 @@ def _int_mod(a: Array, b: Array) -> tuple[Array, Mask, None]:
 
 
 def _seconds_between(a: Array, b: Array) -> tuple[Array, None, Mask]:
-    difference, _, wrapped = _int_sub(a, b)
-    return difference / 1e6, None, wrapped
+    difference, _, overflow = _int_sub(a, b)
+    return difference / 1e6, None, overflow
 
 
 def _sqrt(a: Array) -> tuple[Array, Mask, None]:

@@ -124,7 +124,7 @@ _SPECIAL: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
 
 
 def function_of(node: Call, value: TypedExpr) -> Callable[..., Any]:
-    """The function of non-null Python values that implements an operation."""
+    """Returns the scalar function that implements an operation on non-null values."""
     source = value.args[0].dtype
     if node.op == "cast":
         return scalar.CASTS[source, value.dtype]

@@ -1,4 +1,4 @@
-"""Derived features: their order of evaluation and their types."""
+"""Dependency ordering and type inference for derived features."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MAX_EXPR_DEPTH, MAX_EXPR_NODES = 100, 10_000
 
 
 def check_size(context: str, expr: Expr) -> None:
-    """Raises DefinitionError for an expression that is too deep or large for recursive code."""
+    """Raises DefinitionError if an expression exceeds the depth or node limit."""
     nodes, level = 0, [expr]
     for _ in range(MAX_EXPR_DEPTH):
         level = [arg for node in level if isinstance(node, Call) for arg in node.args]
@@ -31,7 +31,7 @@ def check_size(context: str, expr: Expr) -> None:
 
 
 def read_features(expr: Expr) -> tuple[str, ...]:
-    """The features that an expression refers to, as written in ``ref``."""
+    """Returns the feature names that an expression references with ``ref``."""
     return tuple(name[1:] for name in expr.names() if name.startswith("@"))
 
 
@@ -59,7 +59,7 @@ def _visit(
     if name in path[:-1]:
         raise DefinitionError(
             f"{view}:{name} depends on itself: {' → '.join(path)}",
-            "Make one of them read an aggregation instead.",
+            "Break the cycle by referencing an aggregation instead.",
         )
     if name in order or name in aggregated or ":" in name:
         return
@@ -68,8 +68,8 @@ def _visit(
             f"{view}:{path[-2]} refers to {name!r}, which the view does not have",
             did_you_mean(name, (*derived, *aggregated), "features"),
         )
-    for read in read_features(derived[name]):
-        _visit(view, derived, aggregated, (*path, read), order)
+    for dependency in read_features(derived[name]):
+        _visit(view, derived, aggregated, (*path, dependency), order)
     order[name] = None
 
 
@@ -86,11 +86,11 @@ def with_dependencies(
 
 def time_dependent_features(derived: Sequence[tuple[str, Expr]]) -> set[str]:
     """The derived features whose value changes with the query time."""
-    changing: set[str] = set()
+    names: set[str] = set()
     for name, expr in derived:
-        if uses_query_time(expr) or not changing.isdisjoint(read_features(expr)):
-            changing.add(name)
-    return changing
+        if uses_query_time(expr) or not names.isdisjoint(read_features(expr)):
+            names.add(name)
+    return names
 
 
 def infer_in_order(
@@ -99,7 +99,7 @@ def infer_in_order(
     order: tuple[str, ...],
     schema: Mapping[str, DType],
 ) -> dict[str, DType]:
-    """The types of derived features over ``schema``. Raises DefinitionError naming the feature."""
+    """Infers derived feature types in dependency order. Raises DefinitionError."""
     dtypes = dict(schema)
     for name in order:
         with error_context(f"{view}:{name}"):
@@ -117,7 +117,7 @@ def error_context(context: str) -> Iterator[None]:
 
 
 def rename_refs(expr: Expr, names: Mapping[str, str]) -> Expr:
-    """The expression with references renamed."""
+    """Returns a copy of an expression with its feature references renamed."""
     if isinstance(expr, Ref):
         return Ref(names.get(expr.name, expr.name))
     if isinstance(expr, Call):

@@ -1,4 +1,4 @@
-"""Expressions of the feature language: trees of frozen nodes, built with Python's operators."""
+"""Immutable expression trees for the feature language, built with Python operators."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _REFLECTED: dict[np.ufunc, str] = {
     np.not_equal: "__ne__", np.less: "__gt__", np.less_equal: "__ge__", np.greater: "__lt__",
     np.greater_equal: "__le__",
 }  # fmt: skip
-"""The method that Python would call for a plain number on the left of each operator."""
+"""Maps each NumPy ufunc to the corresponding reflected operator method."""
 
 _AGGREGATIONS = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
 _METHOD_HINTS = {
@@ -52,9 +52,7 @@ _METHOD_HINTS = {
     ),
     **dict.fromkeys(("str", "dt"), "Call the method directly, as in col('x').lower() or .hour()."),
     **dict.fromkeys(("when", "then", "otherwise"), "Write when(…).then(…).otherwise(…)."),
-    **{
-        unit: f"Divide a difference of times by {unit}(1)." for unit in ("days", "hours", "seconds")
-    },
+    **{unit: f"Divide a time difference by {unit}(1)." for unit in ("days", "hours", "seconds")},
     "alias": "A feature is named by its key in features={…}.",
     "astype": "Use cast(), as in cast(float).",
     "between": "Write (col('x') >= low) & (col('x') <= high).",
@@ -82,7 +80,7 @@ def _operator(op: str) -> Callable[[Expr, Any], Expr]:
 
 
 def _reflected_operator(op: str) -> Callable[[Expr, Any], Expr]:
-    """The method for an operator with an expression only on its right, as in ``1 - col('x')``."""
+    """Creates a reflected operator method, such as ``__rsub__`` for ``1 - col('x')``."""
     return lambda self, other: _call(op, other, self)
 
 
@@ -149,7 +147,7 @@ class Expr(SuggestsMethods):
     )
     __contains__ = _unsupported("in", "Use contains('…') for strings, is_in([…]) for constants.")
     __getitem__ = _unsupported("[…]", "Use substring(start, count) for strings.")
-    __iter__ = _unsupported("loops", "Use it as one value: it is evaluated for every event.")
+    __iter__ = _unsupported("loops", "Remove the loop. Expressions are evaluated once per event.")
     __len__ = _unsupported("len()", "Use length() for strings and lists.")
     __pow__ = __rpow__ = _unsupported("**", "Multiply, or use sqrt().")
     __round__ = _unsupported("round()", "Use floor() or ceil().")
@@ -177,7 +175,7 @@ class Expr(SuggestsMethods):
         return _call("fill_null", self, value)
 
     def is_in(self, values: Iterable[Any], *more: Any) -> Expr:
-        """True where the value is one of these constants; null where it is null."""
+        """Tests whether the value is in a list of constants. A null input returns null."""
         if more or isinstance(values, (str, Expr)) or not isinstance(values, Iterable):
             arguments = ", ".join(map(repr, (values, *more)))
             raise DefinitionError(f"is_in({arguments}) needs a list", "Write is_in(['a', 'b']).")
@@ -189,7 +187,7 @@ class Expr(SuggestsMethods):
             constants.sort(key=lambda constant: str(constant.value))
         if not constants or any(constant.value is None for constant in constants):
             raise DefinitionError(
-                "is_in() needs constants that are not null", "Use is_null() to test for null."
+                "is_in() requires non-null constants", "Use is_null() to test for null."
             )
         return Call("is_in", (self, *constants))
 
@@ -210,7 +208,7 @@ class Expr(SuggestsMethods):
         return _call("log", self)
 
     def sqrt(self) -> Expr:
-        """The square root; null below zero."""
+        """Returns the square root, or null for negative values."""
         return _call("sqrt", self)
 
     def floor(self) -> Expr:
@@ -222,7 +220,12 @@ class Expr(SuggestsMethods):
         return _call("ceil", self)
 
     def clip(self, low: Any = None, high: Any = None) -> Expr:
-        """The value limited to ``[low, high]``; None means no bound, NaN stays NaN."""
+        """Clamps the value to ``[low, high]``. NaN is unchanged.
+
+        Args:
+            low: The lower bound, or None for no lower bound.
+            high: The upper bound, or None for no upper bound.
+        """
         if low is None and high is None:
             raise DefinitionError("clip(None, None) changes nothing", "Pass at least one bound.")
         if low is None:
@@ -276,35 +279,35 @@ class Expr(SuggestsMethods):
         return Call("in_zone", (self, name))
 
     def second(self) -> Expr:
-        """The second of a time, 0 to 59."""
+        """Extracts the second (0 to 59) from a timestamp."""
         return _call("second", self)
 
     def hour(self) -> Expr:
-        """The hour of a time, 0 to 23; in UTC unless it follows ``in_zone``."""
+        """Extracts the hour (0 to 23). Uses UTC unless ``in_zone`` sets a time zone."""
         return _call("hour", self)
 
     def minute(self) -> Expr:
-        """The minute of a time, 0 to 59."""
+        """Extracts the minute (0 to 59) from a timestamp."""
         return _call("minute", self)
 
     def weekday(self) -> Expr:
-        """The day of the week, Monday 0 to Sunday 6; in UTC unless it follows ``in_zone``."""
+        """Extracts the weekday (Monday is 0). Uses UTC unless ``in_zone`` sets a time zone."""
         return _call("weekday", self)
 
     def month(self) -> Expr:
-        """The month, 1 to 12; in UTC unless it follows ``in_zone``."""
+        """Extracts the month (1 to 12). Uses UTC unless ``in_zone`` sets a time zone."""
         return _call("month", self)
 
     def day(self) -> Expr:
-        """The day of the month, 1 to 31; in UTC unless it follows ``in_zone``."""
+        """Extracts the day of the month. Uses UTC unless ``in_zone`` sets a time zone."""
         return _call("day", self)
 
     def year(self) -> Expr:
-        """The year; in UTC unless it follows ``in_zone``."""
+        """Extracts the year. Uses UTC unless ``in_zone`` sets a time zone."""
         return _call("year", self)
 
     def hash_bucket(self, buckets: int) -> Expr:
-        """A stable bucket number below ``buckets``: CRC-32 of a string, or of an int's digits."""
+        """Hashes a string or integer to a stable bucket in ``[0, buckets)``, using CRC-32."""
         return Call("hash_bucket", (self,), (_validate_int("hash_bucket", buckets, 1),))
 
     def names(self) -> tuple[str, ...]:
@@ -326,14 +329,14 @@ class Col(Expr):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Ref(Expr):
-    """Another feature: ``feature`` of the same view, or ``view:feature``."""
+    """A reference to a ``feature`` in the same view, or to ``view:feature``."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Lit(Expr):
-    """A constant. A time is stored as µs, with ``time`` as ``dtype``.
+    """A literal value. Timestamps are stored as epoch microseconds with the dtype ``time``.
 
     ``is_new`` is false for a constant that was read from storage, which must never be rejected.
     """
@@ -389,7 +392,7 @@ def query_time() -> Expr:
 
 
 def lit(value: Any) -> Lit:
-    """A constant of the feature language. Raises DefinitionError for unsupported values."""
+    """Creates a literal expression. Raises DefinitionError for unsupported values."""
     if isinstance(value, DurationPower):
         return DurationLit(float(value), "float", unit=0)
     check_pandas_timedelta(value)
@@ -422,11 +425,11 @@ def fits_int64(value: int) -> bool:
     return -(2**63) <= value < 2**63
 
 
-def micros(moment: datetime) -> int:
-    """A time as µs since 1970. Raises BadInput for a time without a time zone."""
-    if moment.tzinfo is None:
+def micros(timestamp: datetime) -> int:
+    """Converts a datetime to epoch microseconds. Raises BadInput if it is naive."""
+    if timestamp.tzinfo is None:
         raise BadInput("a naive timestamp is not accepted", "Add its time zone, as in tzinfo=UTC.")
-    return (moment - _EPOCH) // timedelta(microseconds=1)
+    return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
 def is_unicode(text: str) -> bool:
@@ -482,7 +485,7 @@ def cosine(a: Any, b: Any) -> Expr:
 
 
 class _WhenBuilder(SuggestsMethods):
-    """A ``when`` that cannot be used until it has its ``otherwise``."""
+    """Base class for a ``when`` chain that is still missing its ``otherwise``."""
 
     __slots__ = ()
     _noun = "an incomplete when()"
@@ -510,7 +513,7 @@ class When(_WhenBuilder):
     previous: Then | None = None
 
     def then(self, value: Any) -> Then:
-        """The value where the condition is true."""
+        """Sets the value to return when the condition is true."""
         return Then(self.condition, wrap(value), self.previous)
 
 
@@ -527,7 +530,7 @@ class Then(_WhenBuilder):
         return When(wrap(condition), self)
 
     def otherwise(self, value: Any) -> Expr:
-        """The value where every condition is false or null."""
+        """Completes the expression with the value to return when no condition is true."""
         choice = Call("if", (self.condition, self.value, wrap(value)))
         return choice if self.previous is None else self.previous.otherwise(choice)
 
@@ -555,7 +558,7 @@ def when(condition: Expr, then: Any = _MISSING, otherwise: Any = _MISSING) -> Wh
 
 
 def walk(expr: Expr) -> Iterator[Expr]:
-    """The node and everything below it, depth first."""
+    """Yields an expression and all its subexpressions, depth first."""
     pending = [expr]
     while pending:
         node = pending.pop()

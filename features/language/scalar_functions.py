@@ -32,13 +32,13 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def dot(a: Numbers, b: Numbers) -> float | None:
-    """The sum of the products; null if a number is null or the lengths differ."""
+    """Returns the dot product, or None if an element is null or the lengths differ."""
     pair = _pair(a, b)
     return None if pair is None else _dot(*pair)
 
 
 def cosine(a: Numbers, b: Numbers) -> float | None:
-    """The cosine similarity, from -1 to 1; also null if one of the lists has only zeros."""
+    """Returns the cosine similarity, or None for nulls, zero vectors or unequal lengths."""
     pair = _pair(a, b)
     if pair is None:
         return None
@@ -71,7 +71,7 @@ def _rescale(values: Floats) -> Floats:
 
 
 def check_int64(value: int) -> int:
-    """Returns the number if it fits into 64 bits; else raises ValueStateError."""
+    """Returns the value, or raises ValueStateError if it overflows int64."""
     if INT_MIN <= value <= INT_MAX:
         return value
     raise ValueStateError("integer overflow")
@@ -88,19 +88,19 @@ def ceil(value: float) -> float:
 
 
 def seconds_between(a: int, b: int) -> float:
-    """The difference of two times in µs, as seconds."""
+    """Returns ``a - b`` in seconds, given two timestamps in microseconds."""
     return check_int64(a - b) / 1e6
 
 
 def log(value: float) -> float | None:
-    """The natural logarithm; null at and below zero."""
+    """Returns the natural logarithm, or None for zero and negative values."""
     if math.isnan(value):
         return value
     return math.log(value) if value > 0 else None
 
 
 def sqrt(value: float) -> float | None:
-    """The square root; null below zero."""
+    """Returns the square root, or None for negative values."""
     if math.isnan(value):
         return value
     return math.sqrt(value) if value >= 0 else None
@@ -142,7 +142,7 @@ TIME_PARTS: dict[str, Callable[[Any], Any]] = {
 
 
 def clip(value: Any, low: Any, high: Any) -> Any:
-    """The value limited to the bounds; NaN stays NaN."""
+    """Clamps a value to ``[low, high]``. NaN is unchanged."""
     if value < low:
         return low
     return high if value > high else value
@@ -154,7 +154,7 @@ def is_in(value: Any, *constants: Any) -> bool:
 
 
 def hash_bucket(value: str | int, buckets: int) -> int:
-    """CRC-32 of the UTF-8 bytes (for a number, of its decimal digits), modulo ``buckets``."""
+    """Returns the CRC-32 of the value's UTF-8 string form, modulo ``buckets``."""
     return zlib.crc32(str(value).encode()) % buckets
 
 
@@ -178,12 +178,12 @@ def _parse_float(value: str) -> float:
 
 def _parse_time(value: str) -> int:
     try:
-        moment = datetime.fromisoformat(value)
+        timestamp = datetime.fromisoformat(value)
     except ValueError:
         raise ValueStateError(f"{value!r} is not an ISO 8601 time") from None
-    if moment.tzinfo is None:
+    if timestamp.tzinfo is None:
         raise ValueStateError(f"{value!r} has no time zone")
-    return (moment - _EPOCH) // timedelta(microseconds=1)
+    return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
 def _float_to_int(value: float) -> int:

@@ -17,7 +17,7 @@ NUMBERS = ("int", "float")
 
 @dataclass(frozen=True, slots=True)
 class TypedExpr:
-    """A node whose arguments have been converted to the types that its operation needs."""
+    """A type-annotated expression node, with its arguments cast to the required types."""
 
     node: Expr
     dtype: DType
@@ -28,7 +28,7 @@ Rule = Callable[[Call, tuple[TypedExpr, ...]], TypedExpr]
 
 
 def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
-    """The type of ``expr`` over columns ``x`` and features ``@x`` of ``schema``.
+    """Infers an expression's type. ``schema`` lists columns as ``x`` and features as ``@x``.
 
     Raises DefinitionError for unknown names, for operations that a type does not support, and for
     an expression that is always null.
@@ -37,7 +37,7 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
     dtype = annotate_types(expr, schema).dtype
     if dtype == NULL:
         raise DefinitionError(
-            "the expression is always null", "Give it a type: lit(None).cast(float)."
+            "the expression is always null", "Specify its type, as in lit(None).cast(float)."
         )
     return dtype
 
@@ -70,7 +70,7 @@ def _reject_local_time(expr: Expr) -> None:
 def _in_zone(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtypes = tuple(arg.dtype for arg in args)
     if dtypes != ("time", "str"):
-        raise _type_error(expr.op, dtypes, "a time, and the name of a time zone as a str")
+        raise _type_error(expr.op, dtypes, "a timestamp and a time zone name (str)")
     return TypedExpr(expr, "time", args)
 
 
@@ -95,7 +95,7 @@ def convert(value: TypedExpr, to: DType) -> TypedExpr:
 
 
 def unify(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr, ...]]:
-    """The common type of the arguments, and the arguments converted to it."""
+    """Casts the arguments to a common type, and returns the type and the cast arguments."""
     kinds = {arg.dtype for arg in args} - {NULL}
     if len(kinds) == 1:
         dtype = kinds.pop()
@@ -111,14 +111,14 @@ def unify(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr,
 
 def _mixed_types_hint(kinds: set[DType]) -> str:
     if any("<" in kind for kind in kinds):
-        return "Use lists of one type, or single values."
+        return "Use scalars, or lists with the same element type."
     if "time" in kinds and kinds & set(NUMBERS):
         return (
             "Subtract two times: that gives seconds, which can be compared with numbers and with "
-            "days(7). To move a time, add a duration: col('at') + days(7)."
+            "days(7). To shift a timestamp, add a duration: col('at') + days(7)."
         )
     if kinds == {"str", "time"}:
-        return "Write a time as datetime(2024, 1, 1, tzinfo=UTC), or cast a string column."
+        return "Specify a timestamp as datetime(2024, 1, 1, tzinfo=UTC), or cast a string column."
     if kinds == {"str", "float"}:
         return "Cast one side to the type of the other. Write a duration as days(3), not as text."
     return "Cast one side to the type of the other."
@@ -154,7 +154,7 @@ def _arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
 def _comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     dtype, args = unify(expr.op, args)
     if "<" in dtype:
-        raise _type_error(expr.op, (dtype,), "single values, not lists or maps")
+        raise _type_error(expr.op, (dtype,), "scalar values, not lists or maps")
     return TypedExpr(expr, "bool", args)
 
 
@@ -168,7 +168,7 @@ def _clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     if low.value > high.value:  # type: ignore[operator]
         raise DefinitionError(
             f"clip({low.value!r}, {high.value!r}): the lower bound is above the upper one",
-            "Swap them.",
+            "Swap the bounds.",
         )
     return TypedExpr(expr, dtype, args)
 
@@ -192,12 +192,12 @@ def _accepts(
     result: DType | None = None,
     *,
     null_as: DType = NULL,
-    converted: bool = False,
+    cast_args: bool = False,
 ) -> Rule:
     """Returns a type rule for operations whose arguments must have an ``accepted`` type.
 
     The result type defaults to the first argument's type. Nulls get the type ``null_as``. If
-    ``converted`` is true, the arguments are cast to the result type.
+    ``cast_args`` is true, the arguments are cast to the result type.
     """
 
     def rule(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
@@ -205,7 +205,7 @@ def _accepts(
         if any(arg.dtype not in accepted for arg in args):
             raise _type_error(expr.op, tuple(arg.dtype for arg in args), description)
         dtype = result or args[0].dtype
-        return TypedExpr(expr, dtype, tuple(convert(a, dtype) for a in args) if converted else args)
+        return TypedExpr(expr, dtype, tuple(convert(a, dtype) for a in args) if cast_args else args)
 
     return rule
 
@@ -235,13 +235,13 @@ def _cast_hint(source: DType, target: DType) -> str:
 
 
 def _try_constant(constant: Lit, source: DType, target: DType) -> None:
-    """Raises DefinitionError now for a constant that would be an error in every row."""
+    """Raises DefinitionError if a constant cannot be cast to the target type."""
     try:
         CASTS[source, target](constant.value)
     except ValueStateError as error:
         raise DefinitionError(
             f"the constant {constant.value!r} cannot be cast to {target}: {error.what}",
-            f"Write the constant as {target}.",
+            f"Use a constant of type {target}.",
         ) from None
 
 
@@ -255,7 +255,7 @@ _RULES: dict[str, Rule] = {
     **dict.fromkeys(("neg", "abs"), _accepts(NUMBERS, "a number")),
     **dict.fromkeys(
         ("log", "sqrt", "floor", "ceil", "geo_distance"),
-        _accepts(NUMBERS, "numbers", "float", converted=True),
+        _accepts(NUMBERS, "numbers", "float", cast_args=True),
     ),
     **dict.fromkeys(("lower", "upper", "strip", "substring"), _accepts(("str",), "a str")),
     **dict.fromkeys(("contains", "ends_with", "starts_with"), _accepts(("str",), "a str", "bool")),
@@ -288,7 +288,7 @@ _SAFE_CASTS = frozenset({("int", "float"), ("bool", "int"), ("bool", "float"), (
 
 
 def can_fail(value: TypedExpr) -> bool:
-    """Whether the expression can have the state ``error`` for some values of its columns."""
+    """Whether evaluating the expression can produce an error for some input."""
     return _node_can_fail(value) or any(can_fail(arg) for arg in value.args)
 
 

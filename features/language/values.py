@@ -1,4 +1,4 @@
-"""Checks Python values, and converts them to the form that rows, defaults and literals share."""
+"""Validates and normalizes Python values for rows, defaults and literals."""
 
 from __future__ import annotations
 

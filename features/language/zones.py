@@ -40,7 +40,7 @@ _INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
 
 
 def uses_zones(data: Any) -> bool:
-    """Whether a stored definition, plan or expression has ``in_zone`` anywhere."""
+    """Whether a serialized definition, plan or expression uses ``in_zone``."""
     if isinstance(data, dict):
         return data.get("op") == "in_zone" or any(map(uses_zones, data.values()))
     return isinstance(data, list) and any(map(uses_zones, data))
@@ -94,7 +94,7 @@ def _zone(name: str) -> ZoneInfo:
 
 
 def _offset(zone: ZoneInfo, second: int) -> int:
-    """The zone's offset from UTC in µs, at a time in seconds since 1970."""
+    """Returns a zone's UTC offset in µs at a Unix timestamp in seconds."""
     if second > _LATEST:
         second = _LATEST - (_LATEST - second) % _CYCLE
     offset = (_EPOCH + timedelta(0, max(second, _EARLIEST))).astimezone(zone).utcoffset()
@@ -130,15 +130,17 @@ def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, No
 
 
 def _offsets(zone: ZoneInfo, seconds: Times) -> Times:
-    """``_offset`` of many times, looked up per day except on days when the clocks change.
+    """Returns UTC offsets for an array of timestamps, looking them up per day where possible.
 
     No zone changes its offset twice within a day; a test checks that against the database.
     """
     days, day_of_row = np.unique(seconds // _SECONDS_PER_DAY, return_inverse=True)
     starts = (days * _SECONDS_PER_DAY).tolist()
-    first = np.array([_offset(zone, start) for start in starts], np.int64)
-    last = np.array([_offset(zone, start + _SECONDS_PER_DAY - 1) for start in starts], np.int64)
-    offsets: Times = first[day_of_row]
-    changing = (first != last)[day_of_row]
-    offsets[changing] = [_offset(zone, second) for second in seconds[changing].tolist()]
+    start_offsets = np.array([_offset(zone, start) for start in starts], np.int64)
+    end_offsets = np.array(
+        [_offset(zone, start + _SECONDS_PER_DAY - 1) for start in starts], np.int64
+    )
+    offsets: Times = start_offsets[day_of_row]
+    on_transition = (start_offsets != end_offsets)[day_of_row]
+    offsets[on_transition] = [_offset(zone, second) for second in seconds[on_transition].tolist()]
     return offsets

@@ -1,7 +1,7 @@
 """Converts unhandled library exceptions into Tondo errors at the public API boundary.
 
-Code that knows what went wrong raises a specific error itself. What arrives here is either a
-failure of the operating system, a missing package, or a bug.
+Expected failures raise specific errors where they occur. This module handles the rest: operating
+system errors, missing packages and bugs.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LIBRARY_FOLDERS = frozenset({"site-packages", "dist-packages"})
 _OS_HINTS: tuple[tuple[Any, str], ...] = (
     (FileNotFoundError, "Check the path. If a folder is missing, create it first."),
     (IsADirectoryError, "Pass a file, not a folder."),
-    (NotADirectoryError, "Check the path: a part of it is a file, not a folder."),
+    (NotADirectoryError, "Check the path: one of its components is a file, not a folder."),
     (PermissionError, "Choose another path, or change its permissions."),
     (ConnectionError | TimeoutError, "Check that the server is running, and try again."),
     (OSError, "Check the path, its permissions and the free disk space."),
@@ -57,13 +57,13 @@ class WrappedError(TondoError):
 
 
 class Unexpected(WrappedError):
-    """An exception that no part of the platform expected, which is probably a bug."""
+    """An unhandled exception, which probably indicates a bug in Tondo."""
 
 
 def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> TondoError:
     """Wraps an exception in a TondoError, preserving its class, attributes and traceback.
 
-    The ``explanation`` is a message and a hint for an exception that would be unexpected otherwise.
+    ``explanation`` is a (message, hint) pair that replaces the generic "unexpected error".
     """
     if isinstance(error, TondoError):
         return error
@@ -78,7 +78,7 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
         hint = "Process fewer rows at a time, or use a machine with more memory."
     elif isinstance(error, OverflowError) and "date value out of range" in str(error):
         what = "a time is outside the years 1 to 9999"
-        hint = "Check the unit of numbers that become times, and durations added to 9999-12-31."
+        hint = "Check for numeric timestamps in the wrong unit, or durations added to 9999-12-31."
     elif hint := install_hint(error):
         what = str(error).strip().splitlines()[-1]
     elif explanation:
@@ -111,13 +111,13 @@ def _combined_class(kind: type[WrappedError], original: type[Exception]) -> type
 
 
 def summary_of(error: BaseException) -> str:
-    """The class of an exception and its message, without a library's own stack trace."""
+    """Formats an exception as ``Type: message``, stripping any embedded stack trace."""
     message = str(error).strip().partition("\nStack trace:")[0].strip()
     return f"{type(error).__name__}: {message}" if message else type(error).__name__
 
 
 def is_from_user_code(error: BaseException) -> bool:
-    """Whether a caught exception came through the user's code, such as a generator of rows."""
+    """Whether an exception's traceback includes user code, such as a row generator."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     return any(map(_is_user_code, frames[1:]))  # skip the frame that caught the error
 
@@ -134,7 +134,7 @@ def _is_user_code(frame: FrameType) -> bool:
 def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]:
     """Decorates a public function so that it, and any iterator it returns, raises TondoErrors.
 
-    Errors in the user's own code pass unchanged, and so does a call with the wrong arguments.
+    Exceptions from user code and signature mismatches propagate unchanged.
     """
 
     @wraps(function)

@@ -1,4 +1,4 @@
-"""A circuit breaker: calls to a server that is down fail at once, until it responds again."""
+"""A circuit breaker that fails fast while a server is down."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def run_in_thread(work: Work) -> None:
 
 
 def is_unavailable(error: BaseException) -> bool:
-    """Whether a store's error means that it did not respond. Any other error is a response."""
+    """Whether an error indicates that the store is unavailable."""
     return isinstance(error, Unavailable)
 
 
@@ -72,15 +72,15 @@ class Breaker:
         return not self.is_open and self._bad_calls == 0
 
     def call(self, work: Callable[[], Result], slow_us: int = 0) -> Result:
-        """Runs the work and returns its result. Raises Unavailable while the breaker is open.
+        """Calls ``work`` and returns its result. Raises Unavailable if the breaker is open.
 
-        ``slow_us`` replaces the breaker's own limit for this call.
+        ``slow_us`` overrides the slow-call threshold for this call.
         """
-        slow = slow_us or self._slow
+        threshold_us = slow_us or self._slow
         if not self.is_open:
-            return self._run_and_record(work, slow)
+            return self._run_and_record(work, threshold_us)
         if self._claim_probe():
-            self._run_in_background(lambda: self._probe(work, slow))
+            self._run_in_background(lambda: self._probe(work, threshold_us))
         raise _as_unavailable(self._last_failure)
 
     def note(self, failure: BaseException | None, took_us: int, slow_us: int = 0) -> None:
@@ -109,7 +109,7 @@ class Breaker:
                 self.is_open, self._good_probes = True, self._probes - 1
                 self._last_probe = now - self._pause
 
-    def _run_and_record(self, work: Callable[[], Result], slow: int) -> Result:
+    def _run_and_record(self, work: Callable[[], Result], threshold_us: int) -> Result:
         start, failure = self._clock.now(), None
         try:
             return work()
@@ -117,20 +117,20 @@ class Breaker:
             failure = error if self._is_failure(error) else None
             raise
         finally:
-            self.note(failure, self._clock.now() - start, slow)
+            self.note(failure, self._clock.now() - start, threshold_us)
 
     def _should_open(self) -> bool:
         is_failing = self._failures_in_a_row >= self._max_failures
         return is_failing or self._bad_calls.bit_count() >= _BAD_CALL_THRESHOLD
 
-    def _probe(self, work: Callable[[], object], slow: int) -> None:
+    def _probe(self, work: Callable[[], object], threshold_us: int) -> None:
         try:
-            self._run_and_record(work, slow)
+            self._run_and_record(work, threshold_us)
         except Exception:
             return  # the outcome is recorded, and no caller waits for it
 
     def _claim_probe(self) -> bool:
-        """Whether a probe is due; if so, this caller has to start it."""
+        """Claims the next probe if one is due. Returns True if the caller must run it."""
         now = self._clock.now()
         with self._lock:
             is_due = not 0 <= now - self._last_probe < self._pause
@@ -139,8 +139,8 @@ class Breaker:
         return is_due
 
 
-def _as_unavailable(last: BaseException) -> Unavailable:
+def _as_unavailable(failure: BaseException) -> Unavailable:
     """Converts the last failure to Unavailable, omitting an unexpected exception's message."""
-    if isinstance(last, TondoError):
-        return Unavailable(last.what, last.hint)
+    if isinstance(failure, TondoError):
+        return Unavailable(failure.what, failure.hint)
     return Unavailable("several calls failed", "See the log for details.")

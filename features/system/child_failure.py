@@ -1,4 +1,4 @@
-"""The format in which a child process reports an error to the parent that waits for it."""
+"""Error reports sent from a child process to its parent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tondo.features.errors import TondoError, is_transient
 
 @dataclass(frozen=True, slots=True)
 class ChildFailure:
-    """An error as plain data. The parent chooses which exception to raise for it."""
+    """A serializable error from a child process, which the parent converts to an exception."""
 
     what: str
     hint: str

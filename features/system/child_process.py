@@ -1,4 +1,4 @@
-"""Ties a child process to its parent: it imports the same Tondo, and does not outlive it."""
+"""Ensures that child processes import the parent's Tondo and exit with the parent."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def with_tondo_on_path(environ: Mapping[str, str]) -> dict[str, str]:
-    """The environment with Tondo's folder at the end of ``PYTHONPATH``.
+    """Returns a copy of the environment with Tondo's directory appended to ``PYTHONPATH``.
 
     The user's own packages come first. An installed Tondo is importable anyway and is not added.
     """

@@ -1,4 +1,4 @@
-"""The clock port: code that depends on the time takes a Clock, which tests can control."""
+"""An injectable clock, so that tests can control time."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ class Clock(Protocol):
     """A source of the current time, in UTC microseconds since 1970."""
 
     def now(self) -> int:
-        """The current time, UTC µs."""
+        """Returns the current time in microseconds since the Unix epoch."""
         ...
 
 

@@ -14,7 +14,7 @@ from tondo.features.system.clock import Clock
 
 
 class Deadline:
-    """A point in time (``until``, UTC µs), measured by a clock."""
+    """A request deadline that expires at ``until`` (epoch microseconds)."""
 
     __slots__ = ("_clock", "until")
 
@@ -23,7 +23,7 @@ class Deadline:
         self.until = until
 
     def left(self) -> int:
-        """The remaining time (µs); 0 after the deadline."""
+        """Returns the remaining time in µs, or 0 if the deadline has passed."""
         return max(self.until - self._clock.now(), 0)
 
     def check(self) -> None:

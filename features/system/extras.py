@@ -31,7 +31,7 @@ EXTRAS = {
     "torch": "torch",
     "tritonclient": "grpc",
 }
-"""The extra of each optional module, by import name."""
+"""Maps an optional module's import name to the extra that installs it."""
 
 
 def module_install_hint(module: str | None) -> str:
@@ -41,7 +41,7 @@ def module_install_hint(module: str | None) -> str:
 
 
 def install_hint(error: BaseException) -> str:
-    """The hint for a failed import, here or on Ray; "" for any other error."""
+    """Returns an install hint for a local or remote import error, or "" for other errors."""
     cause = getattr(error, "cause", None) or error
     return module_install_hint(cause.name) if isinstance(cause, ModuleNotFoundError) else ""
 

@@ -12,7 +12,7 @@ from tondo.features.errors import BadInput, Unavailable
 
 @contextmanager
 def storage(path: Path, what: str = "event log") -> Iterator[None]:
-    """Translates errors of the operating system into Unavailable."""
+    """Re-raises any OSError in the block as Unavailable."""
     try:
         yield
     except OSError as error:
@@ -26,7 +26,7 @@ def storage(path: Path, what: str = "event log") -> Iterator[None]:
 def atomic_write(
     path: Path, temporary: Path | None = None, *, sync: bool = False, overwrite: bool = True
 ) -> Iterator[Path]:
-    """Yields a temporary path that becomes ``path`` if the block succeeds, and is removed if not.
+    """Yields a temporary path that is renamed to ``path`` on success and deleted on failure.
 
     ``temporary`` defaults to ``path`` with the suffix ``.part``, so the next write reuses what a
     crash left behind. Concurrent writers must each pass a ``unique_temporary``.
@@ -51,12 +51,12 @@ def atomic_write(
 
 
 def unique_temporary(path: Path) -> Path:
-    """A hidden path next to ``path`` that no other writer uses."""
+    """Returns a unique hidden temporary path in the same directory as ``path``."""
     return path.with_name(f".{path.name}.{os.urandom(8).hex()}.part")
 
 
 def write_file(path: Path, data: bytes | bytearray) -> None:
-    """Writes a file durably. A crash leaves the old content, and perhaps a ``.part`` file."""
+    """Writes a file atomically and durably. A crash may leave a ``.part`` file behind."""
     with atomic_write(path, sync=True) as temporary:
         temporary.write_bytes(data)
     sync_folder(path.parent)
@@ -87,7 +87,7 @@ def read_password(path: str, server: str) -> str:
 
 
 def sync_folder(folder: Path) -> None:
-    """Syncs a folder's list of files to disk."""
+    """Flushes a directory's entries to disk with fsync."""
     _sync(folder, os.O_RDONLY | os.O_DIRECTORY)
 
 

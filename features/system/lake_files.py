@@ -24,11 +24,11 @@ _File = TypeVar("_File")
 _Result = TypeVar("_Result")
 _GCS_OPTIONS = "?retry_limit_seconds=60"
 _OPTIONS = {"s3": "?allow_delayed_open=true", "gs": _GCS_OPTIONS, "gcs": _GCS_OPTIONS}
-"""Without these, PyArrow sends S3 three requests per small file and retries GCS for 15 minutes."""
+"""PyArrow URI options that avoid extra S3 requests and 15-minute GCS retries."""
 
 
 def file_system(location: str) -> tuple[FileSystem, str]:
-    """The file system of a path or URL, and the path in it."""
+    """Resolves a path or URL to a (file system, path) pair."""
     scheme, is_url, address = location.partition("://")
     if not is_url or scheme == "file":
         return _DISK, location.removeprefix(_LOCAL)
@@ -38,7 +38,7 @@ def file_system(location: str) -> tuple[FileSystem, str]:
 
 
 def is_local(location: str) -> bool:
-    """Whether a path or URL is on a disk."""
+    """Whether a path or URL refers to the local file system."""
     return isinstance(file_system(location)[0], LocalFileSystem)
 
 

@@ -33,7 +33,7 @@ def lazy_exports(
 
 
 def lazy_module(name: str) -> ModuleType:
-    """A stand-in for a module, which imports it when one of its attributes is first used."""
+    """Returns a proxy that imports the module on first attribute access."""
     module = ModuleType(name)
     vars(module)["__getattr__"] = lambda attribute: getattr(import_module(name), attribute)
     return module

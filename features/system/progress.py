@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 ProgressCallback = Callable[[str, int, int], None]
-"""Takes the current step, how much of it is done, and the total; 0 of 0 means unknown.
+"""A callback that receives (step, completed, total). Both counts are 0 if progress is unknown.
 
 Details that change during the step follow a colon: ``train: auc 0.7123``.
 """

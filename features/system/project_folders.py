@@ -1,4 +1,4 @@
-"""The folders of a project from which its code imports modules."""
+"""Locates project roots and import directories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def is_project(folder: Path) -> bool:
 
 
 def import_folders(file: Path) -> tuple[Path, Path]:
-    """The folders from which a file imports modules: its own, and its project's, if it has one."""
+    """Returns a file's directory and its project root, which defaults to that directory."""
     markers = (*PROJECT_FILES, DEFINITIONS_FILE)
     projects = (p for p in file.parents if any((p / name).exists() for name in markers))
     return file.parent, next(projects, file.parent)

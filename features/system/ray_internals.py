@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 _HAPROXY_RULES = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
-"""Where to reach a server that listens on all interfaces."""
+"""Maps wildcard bind addresses to loopback addresses."""
 
 HEAD_PROGRAM = """
 import sys
@@ -27,10 +27,10 @@ from ray.scripts import scripts
 scripts.get_ray_client_dependency_error = lambda: ImportError("not used")
 scripts.main()
 """
-"""The command ``ray``, but without the commands of Serve and without Ray Client.
+"""Runs the ``ray`` CLI with the Serve commands and Ray Client disabled.
 
-The former would keep 70 MB in the head's process. The server of the latter opens another port, and
-on a slow machine it times out after 30 s and stops the head. Ray skips it only if its
+The Serve commands add 70 MB to the head process. The Ray Client server opens an extra port, and on
+a slow machine it times out after 30 s and stops the head. Ray skips that server only if its
 dependencies are missing.
 """
 
@@ -41,7 +41,7 @@ class HAProxyObserver(Protocol):
     log_fd: int
 
     def close(self) -> None:
-        """Stops observing, before HAProxy is stopped on purpose."""
+        """Stops the observer. Called before a planned HAProxy shutdown."""
         ...
 
 
@@ -64,7 +64,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
     from tondo.features.system.files import atomic_write
 
     class SupervisedHAProxy(haproxy.HAProxyApi):  # type: ignore[misc]
-        """The HAProxy of a node, which is a new process after each change of a replica."""
+        """Supervises a node's HAProxy process, which is replaced whenever replicas change."""
 
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
@@ -72,7 +72,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
             self._replacing = asyncio.Lock()
             self._watching: set[asyncio.Task[None]] = set()
             self._guards: set[asyncio.Task[None]] = set()
-            self._restarts = Counter("tondo_haproxy_restarts_total", "HAProxy processes that died")
+            self._restarts = Counter("tondo_haproxy_restarts_total", "Number of HAProxy restarts")
             self._observer: HAProxyObserver | None = None
             if observe is not None:
                 host = _LOOPBACK.get(self.cfg.frontend_host, self.cfg.frontend_host)
@@ -261,7 +261,7 @@ def is_draining(node: str) -> bool:
 class SharedValues:
     """A cluster-wide store for small values, backed by Ray's internal key-value store.
 
-    The public way would be an actor: one more process, which can be lost with its node.
+    The public alternative is an actor, which needs an extra process and is lost if its node fails.
     """
 
     namespace: bytes
@@ -296,7 +296,7 @@ def _internal_kv() -> Any:
 def mute_warnings() -> None:
     """Suppresses Ray's node warnings in this process's output.
 
-    ``log_to_driver`` concerns only the output of workers.
+    ``log_to_driver`` affects only worker output.
     """
     import ray
 
@@ -343,7 +343,7 @@ def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, s
 
 
 def job_client(dashboard: str) -> Any:
-    """Ray's job client for exactly this dashboard. Raises OSError or RuntimeError if it is down."""
+    """Connects a Ray job client to a dashboard. Raises OSError or RuntimeError on failure."""
     from ray.job_submission import JobSubmissionClient
 
     client = _pinned_client(JobSubmissionClient, dashboard)
@@ -361,9 +361,10 @@ def list_actors(dashboard: str, limit: int) -> list[Any]:
 
 
 def _pinned_client(kind: type, dashboard: str) -> Any:
-    """Skips the constructor, which prefers ``RAY_API_SERVER_ADDRESS`` and ``RAY_ADDRESS``.
+    """Creates a Ray client that is pinned to a dashboard address.
 
-    Changing these variables instead would redirect the user's own clients in other threads.
+    Bypasses the constructor, which prefers ``RAY_API_SERVER_ADDRESS`` and ``RAY_ADDRESS``. Changing
+    those variables would redirect the user's clients in other threads.
     """
     from ray.dashboard.modules.dashboard_sdk import SubmissionClient
 
@@ -384,7 +385,7 @@ def is_state_client() -> bool:
 
 
 def find_dashboard() -> str:
-    """The URL of the dashboard, as Ray's clients find it without ``RAY_API_SERVER_ADDRESS``."""
+    """Discovers the Ray dashboard URL, ignoring ``RAY_API_SERVER_ADDRESS``."""
     from ray.dashboard.utils import ray_address_to_api_server_url
 
     return str(ray_address_to_api_server_url(os.environ.get("RAY_ADDRESS")))

@@ -42,10 +42,10 @@ def is_in_cluster(server: Any) -> bool:
 
 
 def rewrite_files(client: redis.Redis) -> None:
-    """Makes Redis rewrite its files from its memory, and waits until it has finished.
+    """Rewrites Redis's AOF and RDB files and waits for completion.
 
-    This can be slow, because Redis writes all of its memory. Raises Unavailable if it fails, and
-    the errors of redis-py.
+    This can be slow because Redis writes the entire dataset. Raises Unavailable if a rewrite fails.
+    Errors from redis-py propagate.
     """
     if client.info("persistence")["aof_enabled"]:
         _run_job(client, "aof_rewrite", "aof_last_bgrewrite_status", client.bgrewriteaof)
@@ -73,7 +73,7 @@ def _run_job(client: redis.Redis, job: str, status: str, start: Any) -> None:
 
 
 def _wait(client: redis.Redis, job: str) -> dict[str, Any]:
-    """Waits until a job is neither running nor scheduled; returns the state of all jobs then."""
+    """Waits for a background job to finish and returns the ``INFO persistence`` fields."""
     pause = threading.Event()
     while True:
         jobs: dict[str, Any] = client.info("persistence")

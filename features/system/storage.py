@@ -32,7 +32,7 @@ _Result = TypeVar("_Result")
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """The folder ``root`` in ``files``. Names are relative to it, and may contain slashes.
+    """A folder in an object store or file system. Object names are relative to ``root``.
 
     Every method raises Unavailable if the storage is unreachable or rejects the request.
     """
@@ -47,13 +47,13 @@ class Storage:
     def read(self, name: str) -> bytes | None:
         """Returns an object's content, or None if it does not exist."""
 
-        def content() -> bytes:
+        def read_bytes() -> bytes:
             with self.files.open_input_stream(f"{self.root}/{name}") as file:
                 return bytes(file.read())
 
         with self._translate_errors():
             try:
-                return _retry(content)
+                return _retry(read_bytes)
             except FileNotFoundError:
                 return None
 
@@ -63,7 +63,7 @@ class Storage:
             file.write(data)
 
     def replace(self, name: str, data: bytes) -> None:
-        """Writes an object that may exist. Readers see either the old content or the new."""
+        """Creates or atomically overwrites an object."""
         with self._translate_errors():
             replace_object(self.files, f"{self.root}/{name}", data)
 
@@ -140,9 +140,9 @@ def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
             files.delete_file(path)
         raise
     out.close()
-    stored = files.get_file_info(path).size
-    if stored != size:
-        raise OSError(f"{path} has {stored or 0} bytes instead of {size}")
+    stored_size = files.get_file_info(path).size
+    if stored_size != size:
+        raise OSError(f"{path} has {stored_size or 0} bytes instead of {size}")
 
 
 def replace_object(files: FileSystem, path: str, data: bytes) -> None:
@@ -205,9 +205,9 @@ def folder_on_disk(path: Path) -> Storage:
 
 @cache
 def open_storage(url: str) -> Storage:
-    """The folder at an address such as ``s3://bucket/folder``, opened once in each process.
+    """Opens a storage URL such as ``s3://bucket/folder``. The result is cached per process.
 
-    Credentials, region and endpoint come from where the provider's own tools find them.
+    Credentials, region and endpoint come from the provider's standard configuration.
     """
     try:
         files, root = file_system(url)

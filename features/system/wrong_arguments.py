@@ -1,4 +1,4 @@
-"""Finds the argument whose type made a call fail.
+"""Diagnoses call failures caused by an argument of the wrong type.
 
 Types are only checked after a failure, so anything that behaves like the right type still works.
 """
@@ -35,7 +35,7 @@ _TYPES: Mapping[str, tuple[Any, str]] = {
 def wrong_argument(
     function: Callable[..., Any], positional: Sequence[Any], keywords: Mapping[str, Any]
 ) -> tuple[str, str] | None:
-    """A message and a hint for the first argument that does not match its annotation."""
+    """Returns a (message, hint) pair for the first argument of the wrong type, or None."""
     try:
         signature = inspect.signature(function)
         arguments = signature.bind(*positional, **keywords).arguments

@@ -23,7 +23,7 @@ from tondo.features.errors import DefinitionError
 
 
 class BareNumber(int):
-    """A window given without a unit that looks like whole hours or days in seconds or ms."""
+    """Marks a unitless window length that was probably meant as seconds or milliseconds."""
 
     __slots__ = ()
 
@@ -35,7 +35,7 @@ def set_fields(definition: Any, **fields: Any) -> None:
 
 
 def as_name_tuple(value: Sequence[str] | str) -> tuple[str, ...]:
-    """One or more names, as a tuple. Raises DefinitionError for anything else."""
+    """Normalizes a name or list of names to a tuple. Raises DefinitionError otherwise."""
     names = (value,) if isinstance(value, str) else value
     if isinstance(names, (tuple, list)) and all(isinstance(n, str) for n in names):
         return tuple(names)
@@ -58,7 +58,7 @@ def check_duration(context: str, name: str, value: Any, least: int = MILLISECOND
         argument = f"{name}={value!r}" if name else repr(value)
         examples = "days(7)" if least >= DAY else "hours(3) or days(7)"
         raise DefinitionError(
-            f"{context}: {argument} is not a duration", f"Use, for example, {examples}."
+            f"{context}: {argument} is not a duration", f"Use a duration such as {examples}."
         )
 
 
@@ -99,20 +99,20 @@ def check_pandas_timedelta(value: Any) -> None:
         raise DefinitionError(
             f"{value!r} looks like pd.Timedelta({call}), which pandas reads as nanoseconds",
             f"Write {call} without pandas, or milliseconds({length // MILLISECOND}) if the "
-            "shorter length is right.",
+            "shorter duration is intended.",
         )
 
 
 def duration_hint(number: int, *, as_text: bool = False) -> str:
-    """A hint with the durations that a bare number most likely stands for: days(7), or 7d."""
-    show = duration if as_text else _as_call
-    readings = [
-        f"{show(number * size)} if it is in {unit}"
+    """Returns a hint that suggests likely durations for a unitless number, such as days(7)."""
+    formatter = duration if as_text else _as_call
+    suggestions = [
+        f"{formatter(number * size)} if it is in {unit}"
         for unit, size in (("milliseconds", MILLISECOND), ("seconds", SECOND))
         if _is_round_length(number * size)
     ]
-    if readings:
-        return f"Write {', or '.join(readings)}."
+    if suggestions:
+        return f"Write {', or '.join(suggestions)}."
     if as_text:
         return f"Write {number}s or {number}ms, or use min, h or d."
     return f"Write seconds({number}), or use milliseconds(), minutes(), hours() or days()."
@@ -149,13 +149,13 @@ def lacks_unit(number: int) -> bool:
 
 
 def check_strings(context: str, **texts: Any) -> None:
-    """Raises DefinitionError if a description, owner or the like is not a str."""
+    """Raises DefinitionError if any keyword argument is not a string."""
     for name, text in texts.items():
         check_type(context, name, text, str)
 
 
 def check_type(context: str, name: str, value: Any, kind: Any) -> None:
-    """Raises DefinitionError if the value is not of this class."""
+    """Raises DefinitionError unless ``value`` is an instance of ``kind``."""
     if not isinstance(value, kind):
         raise DefinitionError(
             f"{context}: {name}={value!r} is a {type(value).__name__}",

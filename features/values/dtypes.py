@@ -1,4 +1,4 @@
-"""The value types of the feature language, and the Arrow types that carry them."""
+"""The feature language's logical types and their Arrow equivalents."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _PYTHON: dict[Any, DType] = {
 
 
 def dtype_of(python_type: Any) -> DType:
-    """The logical type of a Python type; the name of a logical type is returned as it is.
+    """Converts a Python type to a logical type. Logical type names are returned unchanged.
 
     Raises DefinitionError for any other type.
     """
@@ -66,7 +66,7 @@ def element_of(dtype: DType) -> DType:
 
 
 def to_arrow(dtype: DType) -> pa.DataType:
-    """The Arrow type that carries a logical type."""
+    """Converts a logical type to its Arrow type."""
     if dtype in SCALARS:
         return SCALARS[dtype]
     element = to_arrow(element_of(dtype))
@@ -94,13 +94,13 @@ def _timestamp_dtype(arrow: pa.TimestampType) -> DType:
     if arrow.tz is None:
         raise BadInput(
             "a timestamp without a time zone is not accepted",
-            "Convert it to UTC, with the time zone in its type.",
+            "Convert the column to a timezone-aware UTC timestamp.",
         )
     return "time"
 
 
 def as_dtype(array: pa.Array | pa.ChunkedArray, dtype: DType) -> pa.Array:
-    """The array in the Arrow type of a logical type; nanoseconds are rounded down to µs.
+    """Casts an array to the Arrow type for ``dtype``, rounding nanoseconds down to µs.
 
     Raises BadInput if the array has another logical type, or integers beyond 64 bits.
     """
@@ -130,9 +130,9 @@ def as_list(array: pa.Array | pa.ChunkedArray) -> list[Any]:
 
 def _floor_to_micros(array: pa.Array) -> pa.Array:
     nanoseconds = array.cast(pa.int64())
-    whole = np.floor_divide(nanoseconds.fill_null(0).to_numpy(zero_copy_only=False), 1_000)
+    microseconds = np.floor_divide(nanoseconds.fill_null(0).to_numpy(zero_copy_only=False), 1_000)
     nulls = nanoseconds.is_null().to_numpy(zero_copy_only=False)
-    return pa.array(whole, mask=nulls).cast(SCALARS["time"])
+    return pa.array(microseconds, mask=nulls).cast(SCALARS["time"])
 
 
 def _is_string_dictionary(arrow: pa.DataType) -> bool:

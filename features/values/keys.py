@@ -1,4 +1,4 @@
-"""The binary form of an entity's key; different keys have different bytes."""
+"""Collision-free binary encoding of entity keys."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _STRING_PREFIXES = [b"s" + length.to_bytes(4, "big") for length in range(256)]
 
 
 def key_bytes(values: Sequence[Any]) -> bytes | None:
-    """The parts of a key (str, int, bool, or a time in µs) as bytes; None if a part is null.
+    """Encodes key parts (str, int, bool or epoch µs) as bytes. Returns None if any is null.
 
     Every part is prefixed with its type, and a string also with its length, so keys never collide.
     """
@@ -27,7 +27,7 @@ def key_bytes(values: Sequence[Any]) -> bytes | None:
 
 
 def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | None]:
-    """A function that returns the key in these columns of a row, as ``key_bytes`` does."""
+    """Returns a function that extracts and encodes a row's key from the given columns."""
     if native is not None:
         return partial(native.key, tuple(names))
     if len(names) > 1:

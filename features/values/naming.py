@@ -1,4 +1,4 @@
-"""Rules for names, and suggestions for misspelled ones."""
+"""Name validation and spelling suggestions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _TABLE = re.compile(r"[A-Za-z0-9_]+(\.[A-Za-z0-9_]+)*")
 
 
 def did_you_mean(name: str, candidates: Iterable[str], kind: str) -> str:
-    """A hint with the most similar known names, or with the first 12 if none is similar."""
+    """Returns a hint with close matches for a name, or up to 12 candidates if none match."""
     names = sorted(set(candidates))
     matches = difflib.get_close_matches(name, names, n=3)
     if matches:
@@ -30,7 +30,7 @@ def short_name(name: str) -> str:
 
 
 def validate_name(kind: str, name: Any) -> str:
-    """Returns the name if it can be part of column names and paths; else raises DefinitionError.
+    """Validates and returns a definition name. Raises DefinitionError if it is invalid.
 
     Double underscores are rejected because they separate view and feature in ``view__feature``.
     """
@@ -38,7 +38,7 @@ def validate_name(kind: str, name: Any) -> str:
         return name
     raise DefinitionError(
         f"{name!r} is not a valid {kind} name",
-        "Use letters, digits and single underscores between them, and start with a letter.",
+        "Start with a letter, and use letters and digits separated by single underscores.",
     )
 
 
@@ -46,7 +46,7 @@ def validate_table_name(name: Any) -> str:
     """Returns the name if it is valid for a lake table; else raises DefinitionError."""
     if isinstance(name, str) and is_lake_table(name):
         return name
-    raise DefinitionError(f"{name!r} is not a valid table name", "Use, for example, lake.landings.")
+    raise DefinitionError(f"{name!r} is not a valid table name", "Use a name like lake.landings.")
 
 
 def is_lake_table(name: str) -> bool:

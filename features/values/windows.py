@@ -24,7 +24,7 @@ Time = TypeVar("Time", int, npt.NDArray[np.int64])
 
 
 def default_hop(window: int) -> int:
-    """The largest hop that is at most a twelfth of the window; never below 1 ms. All in µs."""
+    """Returns the largest standard hop (µs) up to 1/12 of the window, but at least 1 ms."""
     return next((hop for hop in HOPS if hop * 12 <= window), MILLISECOND)
 
 

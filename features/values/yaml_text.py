@@ -54,10 +54,10 @@ def _map_unquoted(data: Any, convert: Callable[[Unquoted], Any]) -> Any:
 
 
 class Loader(yaml.SafeLoader):
-    """PyYAML's safe loader with the rules of this module."""
+    """A safe YAML loader that defers ambiguous conversions and rejects conflicting keys."""
 
     def compose_scalar_node(self, anchor: Any) -> yaml.ScalarNode:
-        """The node of a scalar. Raises YAMLError for an unknown tag.
+        """Composes a scalar node. Raises YAMLError for an unknown tag.
 
         PyYAML drops a bare ``!``, which would turn the condition ``! expired`` into its opposite.
         """
@@ -70,12 +70,12 @@ class Loader(yaml.SafeLoader):
         return node
 
     def construct_document(self, node: yaml.Node) -> Any:
-        """The data of a document. Raises YAMLError for a key that has two different values."""
+        """Constructs a document. Raises YAMLError for conflicting duplicate keys."""
         self._check_keys(node, set())
         return super().construct_document(node)
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
-        """The value of a node; an ``Unquoted`` if converting it would lose how it was written."""
+        """Constructs a node's value, or an ``Unquoted`` if the conversion would be lossy."""
         try:
             value = self._construct(node, deep)
             return value.decode() if isinstance(value, bytes) else value  # no field holds bytes

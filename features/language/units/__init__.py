@@ -1,11 +1,11 @@
-"""Converts the durations in expressions to the unit of what they are combined with.
+"""Unit inference and conversion for durations in expressions.
 
-The engines know only plain numbers: a difference of times is in seconds, a duration in µs. This
-pass works out what each node measures and rewrites the places where the two meet. It changes
-nothing else, so other definitions keep their fingerprints, and running it twice is harmless.
+The engines operate on plain numbers: time differences are in seconds and durations are in
+microseconds. This pass infers each node's unit and inserts a conversion wherever the two are mixed.
+It is idempotent and leaves other expressions, and their fingerprints, unchanged.
 
-An expression is rejected only if it cannot be right. If it is right for some unit of its columns,
-it is computed as written and gets a warning.
+An expression is rejected only if it is certainly wrong. If its correctness depends on a column's
+unit, it is evaluated as written and a warning is reported.
 """
 
 from tondo.features.language.units.conversion import Units

@@ -1,4 +1,4 @@
-"""Walks the expressions of features, and converts their units."""
+"""Applies unit conversion to feature expressions."""
 
 from __future__ import annotations
 
@@ -61,13 +61,13 @@ class Units:
         self._current = Findings()
 
     def convert(self, expr: Expr) -> Expr:
-        """The expression with consistent units. Raises DefinitionError if they cannot match."""
+        """Converts an expression to consistent units. Raises DefinitionError on a mismatch."""
         return self._term(expr).expr
 
     def convert_all(
         self, view: str, features: Mapping[str, Feature], order: Sequence[str]
     ) -> dict[str, Feature]:
-        """Converts the features of a view; ``order`` lists the derived ones."""
+        """Converts units in a view's features, visiting derived features in ``order``."""
         converted = dict(features)
         epochs = EpochCheck(self._columns, self._measured, self.features)
         for name in (*(name for name in features if name not in order), *order):
@@ -176,7 +176,7 @@ class Units:
 
 
 def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> bool:
-    """Whether a feature is a square of time because its last step multiplies by a duration."""
+    """Whether a final multiplication by a duration gives a feature units of time squared."""
     if isinstance(feature, Aggregation) and feature.kind == "variance":
         return False
     value = feature.of if isinstance(feature, Aggregation) else feature
@@ -191,12 +191,12 @@ def _is_rounding(call: Call) -> bool:
 
 def _quantity_of_dot(a: Term, b: Term) -> Quantity:
     """Returns a dot product's quantity. A weighted sum of durations retains their unit."""
-    timed = [term.quantity for term in (a, b) if term.quantity.has_unit]
+    quantities = [term.quantity for term in (a, b) if term.quantity.has_unit]
     if Kind.PENDING in (a.kind, b.kind):
         return PENDING
-    if len(timed) == 2 and timed[0] == timed[1]:
-        return power_of(timed[0], 2)
-    return timed[0] if len(timed) == 1 else UNKNOWN
+    if len(quantities) == 2 and quantities[0] == quantities[1]:
+        return power_of(quantities[0], 2)
+    return quantities[0] if len(quantities) == 1 else UNKNOWN
 
 
 def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:

@@ -40,7 +40,7 @@ class _Type(Enum):
 
 @dataclass(frozen=True, slots=True)
 class _Value:
-    """The type of a value, and the columns and constants in it that no factor has converted."""
+    """A value's type, plus the unscaled columns and constants that it depends on."""
 
     type: _Type = _Type.OTHER
     columns: frozenset[str] = frozenset()
@@ -155,7 +155,7 @@ def _column_warning(name: str, dtype: DType) -> str:
 
 
 def _without_lengths(value: _Value) -> _Value:
-    """Drops constants that are whole minutes in µs: added to a time, they are durations."""
+    """Drops constants that are whole minutes in µs, since they are probably durations."""
     return replace(value, constants=frozenset(n for n in value.constants if n % MINUTE))
 
 

@@ -1,4 +1,4 @@
-"""The warnings and errors about units that cannot be converted."""
+"""Warnings and errors for ambiguous or incompatible units."""
 
 from __future__ import annotations
 
@@ -129,15 +129,15 @@ def _duration_name(term: Term) -> str:
 
 
 def unit_mismatch(terms: Sequence[Term]) -> DefinitionError:
-    """The error for a duration next to a number that is known not to be in microseconds."""
+    """Builds the error for a duration combined with a number in an incompatible unit."""
     return DefinitionError(
         f"a duration is combined with {_other_operand(terms)} in another unit",
-        f"{_UNIT_HINT} A plain difference of times needs none of these.",
+        f"{_UNIT_HINT} A plain time difference needs no conversion.",
     )
 
 
 def _unit_hint(terms: Sequence[Term]) -> str:
-    """Names the right divisor if the name of the other operand states its unit."""
+    """Returns a hint that suggests a divisor, based on the other operand's name if possible."""
     for expr in (term.expr for term in terms if not term.quantity.needs_unit):
         unit = unit_in_name(expr.name) if isinstance(expr, Col) else None
         if unit and unit >= MILLISECOND:
@@ -152,9 +152,10 @@ def _other_operand(terms: Sequence[Term]) -> str:
 
 
 def check_threshold(threshold: Expr) -> None:
-    """Raises DefinitionError if seconds are compared with what can only be microseconds.
+    """Raises DefinitionError if seconds are compared with a constant that is clearly in µs.
 
-    A smaller number may be meant as seconds, and a stored one must always load.
+    Small constants are allowed because they may be in seconds. Stored definitions are never
+    rejected.
     """
     number = constant_value(threshold)
     if not (number and isinstance(threshold, Lit) and threshold.is_new):

@@ -1,4 +1,4 @@
-"""Names time units, and infers them from column names."""
+"""Time unit names, and unit inference from column names."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ _UNITS = {
     30 * DAY: ("months", "mths"),
     365 * DAY: ("years", "yrs"),
 }
-"""The name of each unit, and the other suffixes that stand for it."""
+"""Maps each unit's size in µs to its name and abbreviations."""
 _NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
-"""Names such as orders_30_days, bytes_per_s and speed_m_s."""
+"""Matches names that end in a unit but are not durations, such as bytes_per_s."""
 
 
 def unit_in_name(column: str) -> float | None:
@@ -40,14 +40,14 @@ def unit_in_name(column: str) -> float | None:
 
 
 def unit_name(unit: float) -> str:
-    """The name of the unit with this many µs; empty if it has none."""
+    """Returns a unit's name given its size in µs, or "" if no unit matches."""
     tolerance = 0.04 if unit > 28 * DAY else 1e-9  # months and years have no exact length
     sizes = (size for size in _UNITS if math.isclose(unit, size, rel_tol=tolerance))
     return next((_UNITS[size][0] for size in sizes), "")
 
 
 def unit_call(unit: float) -> str:
-    """A named unit of a millisecond or more as code, such as ``hours(1)`` or ``days(7)``."""
+    """Formats a unit of at least 1 ms as Python code, such as ``hours(1)`` or ``days(7)``."""
     return f"days({round(unit / DAY)})" if unit > DAY else f"{unit_name(unit)}(1)"
 
 

@@ -1,4 +1,4 @@
-"""Units of products and quotients."""
+"""Unit conversion for multiplication and division."""
 
 from __future__ import annotations
 
@@ -100,8 +100,8 @@ class ProductConverter:
                 "that you want, as in age / days(1)."
             )
         if not power:
-            by_hand = float(SECOND) ** -sum(powers[term] for term in converted)
-            return terms, COUNT if by_hand == 1 else Quantity(Kind.RATIO, by_hand)
+            correction = float(SECOND) ** -sum(powers[term] for term in converted)
+            return terms, COUNT if correction == 1 else Quantity(Kind.RATIO, correction)
         if len(units) > 1:
             return terms, UNKNOWN
         unit = units.pop()
@@ -132,8 +132,8 @@ class ProductConverter:
             return Term(with_args(call, [a, self._undo_conversion(b)]), UNKNOWN)
         if sign < 0 and a.kind is Kind.LENGTH and a.quantity.unit == SECOND:
             self.findings.add_constants([b.expr])
-        timed = a.quantity if a.quantity.has_unit else power_of(b.quantity, sign)
-        self._add_constant_factors(call, timed)
+        time_quantity = a.quantity if a.quantity.has_unit else power_of(b.quantity, sign)
+        self._add_constant_factors(call, time_quantity)
         quantity = _quantity_of_pair(a, b, sign)
         if (number := constant_value(b.expr)) and quantity == a.quantity:
             divisor = float(number) ** -sign
@@ -152,17 +152,17 @@ class ProductConverter:
         self.findings.warn(_MANUAL_CONVERSION)
         return ratio.unconverted
 
-    def _add_constant_factors(self, call: Call, timed: Quantity) -> None:
-        """Records the numbers in a product that may be durations, and would cancel its seconds."""
-        if timed.has_unit and timed.unit == SECOND:
+    def _add_constant_factors(self, call: Call, time_quantity: Quantity) -> None:
+        """Records constant factors that may be durations written as plain numbers."""
+        if time_quantity.has_unit and time_quantity.unit == SECOND:
             for constant, sign in _constants(call, 1):
                 size = abs(constant_value(constant) or 0)
-                if sign * timed.power < 0 and is_multiple(size, MINUTE / 2):
+                if sign * time_quantity.power < 0 and is_multiple(size, MINUTE / 2):
                     self.findings.add_constants([constant])
 
 
 def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:
-    """Whether the factor would correct a ratio of seconds and microseconds."""
+    """Whether a factor manually converts a ratio between seconds and microseconds."""
     scale = float(constant_value(factor.expr) or 1) ** sign
     return ratio.kind is Kind.RATIO and math.isclose(scale, ratio.quantity.unit or 1e6)
 
@@ -213,7 +213,7 @@ def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
 
 
 def _constants(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
-    """The plain numbers among the factors of a product, at any depth."""
+    """Recursively yields a product's constant factors with their exponents."""
     if isinstance(expr, Call) and expr.op in ("mul", "div", "floordiv"):
         for arg, exponent in _signed_args(expr, sign):
             yield from _constants(arg, exponent)

@@ -1,4 +1,4 @@
-"""Quantities (a value's dimension and unit), and how scaling and powers change them."""
+"""Dimensions and units of values, with rules for scaling and exponentiation."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.features.durations import (
 from tondo.features.values.dtypes import DType
 
 PLAUSIBLE_TIMES = (6 * 10**14, 42 * 10**14)
-"""About the years 1989 to 2103, in µs since 1970."""
+"""The range of plausible timestamps in epoch microseconds, roughly 1989 to 2103."""
 
 
 class Kind(Enum):
@@ -32,7 +32,7 @@ class Kind(Enum):
     COUNT = auto()
     """A number without a unit."""
     RATIO = auto()
-    """A number in which lengths of time cancel, after one of them was converted."""
+    """A dimensionless ratio of durations that required a unit conversion."""
     CONSTANT = auto()
     UNKNOWN = auto()
     PENDING = auto()
@@ -55,11 +55,12 @@ class Scale:
 
 @dataclass(frozen=True, slots=True)
 class Quantity:
-    """A value's dimension and unit. For a length of time, ``unit`` is the unit's size in µs.
+    """A value's dimension and unit.
 
-    ``is_duration`` means that the length comes from ``days()`` or the like. ``power`` is the
-    exponent of time: -1 for a rate per ``unit``, where 0 is an unclear unit. For a ratio, ``unit``
-    is the factor that would have corrected it by hand. A feature's ``scale`` is only for warnings.
+    For a time span, ``unit`` is the unit's size in µs, or 0 if it is ambiguous. For a ratio, it is
+    the equivalent manual conversion factor. ``is_duration`` is true if the value comes from a
+    helper such as ``days()``. ``power`` is the exponent of time, such as -1 for a rate. ``scale``
+    is used only for warnings.
     """
 
     kind: Kind
@@ -70,7 +71,7 @@ class Quantity:
 
     @property
     def has_unit(self) -> bool:
-        """Whether this is a length of time, or a power of one."""
+        """Whether the quantity has a time unit, as durations and rates do."""
         return self.kind in (Kind.LENGTH, Kind.POWER)
 
     @property
@@ -85,7 +86,7 @@ SECONDS, MICROSECONDS = Quantity(Kind.LENGTH, SECOND), Quantity(Kind.LENGTH, 1)
 
 
 def says_microseconds(name: str) -> bool:
-    """Whether the name of a column or feature states that it is in microseconds."""
+    """Whether a column or feature name has a microsecond suffix, such as ``_us``."""
     return name.lower().endswith(("_us", "_usec", "_micros", "_microseconds"))
 
 
@@ -99,7 +100,10 @@ def quantity_of_test_value(name: str, value: object, dtype: DType) -> Quantity:
 
 
 def rescale(length: Quantity, divisor: float) -> Quantity:
-    """The quantity after a division: by 2 it is half as long, by 3,600 it is in another unit."""
+    """Returns the quantity that results from dividing by a constant.
+
+    A conversion factor such as 3,600 changes the unit. Other divisors, such as 2, do not.
+    """
     if length.kind is Kind.POWER:
         return _rescale_power(length, divisor)
     unit = length.unit * divisor
@@ -114,7 +118,10 @@ def rescale(length: Quantity, divisor: float) -> Quantity:
 
 
 def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
-    """A rate times 3,600 may be per hour, or 3,600 times as high: its unit is then unclear."""
+    """Rescales a rate or other power of time.
+
+    A factor such as 3,600 could be a conversion or a multiplier, so it makes the unit ambiguous.
+    """
     unit = quantity.unit * abs(divisor) ** (1 / quantity.power)
     if math.isclose(unit, quantity.unit):
         return quantity

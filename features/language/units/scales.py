@@ -1,7 +1,7 @@
-"""Follows the exact unit of a number through constant factors, and warns where units disagree.
+"""Tracks units through constant factors and warns about mismatches.
 
-Conversion only acts on durations. This check covers units that people convert by hand, and those
-that only the name of a column states. It never changes a value.
+Automatic conversion applies only to durations. This check covers manual conversions and units
+implied by column names. It never changes a value.
 """
 
 from __future__ import annotations
@@ -29,11 +29,14 @@ _UNKNOWN_UNIT_HINTS = {
 }
 """Hints for units that Tondo chooses implicitly, which a plain column may not match."""
 _TIME = Scale(math.nan)
-"""Stands for a time, which has no unit until it is cast or subtracted."""
+"""Sentinel for a timestamp, which has no unit until it is cast or subtracted."""
 
 
 class ScaleCheck:
-    """Checks one converted feature; ``quantity_of`` says what a column or feature measures."""
+    """Checks a converted feature for unit mismatches.
+
+    ``quantity_of`` returns the quantity of a column or feature reference.
+    """
 
     def __init__(self, quantity_of: Callable[[Expr], Quantity]) -> None:
         self._quantity_of = quantity_of
@@ -47,7 +50,7 @@ class ScaleCheck:
         return scales[0] if feature.kind in _SAME_UNIT else None
 
     def check_name(self, name: str, scale: Scale | None) -> None:
-        """Warns about a feature such as days_since whose value is in another unit."""
+        """Warns if a feature's name, such as days_since, does not match its actual unit."""
         unit = unit_in_name(name)
         if unit is None or scale is None or scale.column or scale.base != SECOND:
             return
@@ -123,7 +126,7 @@ class ScaleCheck:
         return replace(scale, unit=scale.unit / number if call.op == "mul" else scale.unit * number)
 
     def _check_factor(self, scale: Scale, factor: float) -> None:
-        """Warns if seconds are scaled to centuries, as by a rate per µs or a second conversion."""
+        """Warns if a factor looks like a duplicate conversion or a per-microsecond rate."""
         is_converted = scale.base == SECOND and scale.unit >= HOUR
         if is_converted and factor > 0 and is_multiple(1 / factor, 3_600):
             self.warnings.append(
@@ -138,7 +141,7 @@ class ScaleCheck:
             )
 
     def _check_divisor(self, scale: Scale) -> None:
-        """Warns about a unit that is a thousand or a million times off from a usual one."""
+        """Warns if a divisor is off from a common unit by a factor of 1,000 or 1,000,000."""
         common_units = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks", 30 * DAY: "months"}
         common_units |= {365 * DAY: "years", 1461 * DAY // 4: "years", MINUTE: "minutes"}
         if scale.base < SECOND:  # pandas casts times to nanoseconds, so people divide by 1e9
@@ -198,7 +201,7 @@ class ScaleCheck:
             )
 
     def _name_without_unit(self, expr: Expr) -> str | None:
-        """The column or feature that an operand passes on unconverted, if its unit is unknown."""
+        """Returns the operand's column or feature name if its unit is unknown, or None."""
         while isinstance(expr, Call) and expr.op in (*_SAME_UNIT, "cast", "clip", "fill_null"):
             expr = expr.args[0]
         if isinstance(expr, Call) and expr.op in ("mul", "div"):
@@ -242,7 +245,7 @@ def _likely_unit(number: float, scale: Scale, op: str) -> float | None:
 
 
 def _without_multiplier(scale: Scale) -> Scale:
-    """The scale in its usual unit: term_days * 1.5 is in days, and wait_min * 90 in seconds."""
+    """Rounds a scale to a named unit. For example, ``term_days * 1.5`` is still in days."""
     if not 0 < scale.unit < math.inf or unit_name(scale.unit):
         return scale
     multiplier = max(scale.unit / scale.base, scale.base / scale.unit)

@@ -1,4 +1,4 @@
-"""Unifies the units of values that are added, compared or used as alternatives."""
+"""Unit conversion for sums, comparisons and conditional branches."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ from tondo.features.language.units.terms import Term, in_seconds, with_args
 
 
 def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quantity]:
-    """The terms in a common unit, and their quantity. Raises DefinitionError if there is none."""
+    """Converts terms to a common unit and returns them with their quantity.
+
+    Raises DefinitionError if the units are incompatible.
+    """
     kinds = {term.kind for term in terms} - {Kind.CONSTANT}
     if Kind.TIME in kinds:
         return terms, TIME  # type checking rejects times that are mixed with numbers
@@ -102,8 +105,8 @@ def add_to_time(call: Call, a: Term, b: Term) -> Term:
             "a time is moved beyond the years 1 to 9999",
             "Use a shorter duration. days() takes a number of days, as in days(7).",
         )
-    moved = Call(call.op, (time.expr.cast(int), _whole_microseconds(other)))
-    return Term(moved.cast("time"), TIME)
+    shifted_time = Call(call.op, (time.expr.cast(int), _whole_microseconds(other)))
+    return Term(shifted_time.cast("time"), TIME)
 
 
 def _whole_microseconds(length: Term) -> Expr:

@@ -1,4 +1,4 @@
-"""Expressions paired with what they measure."""
+"""Expressions annotated with their dimension and unit."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from tondo.features.language.units.quantities import Kind, Quantity
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Term:
-    """A converted expression, and what it measures.
+    """A converted expression with its dimension and unit.
 
-    A ratio keeps its ``unconverted`` form, in case a factor around it converts the units by hand.
+    A ratio retains its ``unconverted`` form in case an enclosing expression converts it manually.
     """
 
     expr: Expr
@@ -28,14 +28,14 @@ class Term:
 
 
 def constant_value(expr: Expr) -> float | None:
-    """The value of a numeric constant that is not a duration."""
+    """Returns a numeric literal's value, or None for durations and other expressions."""
     if type(expr) is Lit and isinstance(expr.value, int | float) and expr.dtype != "time":
         return expr.value
     return None
 
 
 def with_args(call: Call, terms: Sequence[Term]) -> Call:
-    """The call with these arguments; the same object if none has changed."""
+    """Returns a copy of a call with new arguments, or the original if they are unchanged."""
     args = tuple(term.expr for term in terms)
     is_same = all(new is old for new, old in zip(args, call.args, strict=True))
     return call if is_same else Call(call.op, args, call.params)
