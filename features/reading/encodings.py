@@ -98,7 +98,7 @@ def encoding_error(file: DataFile, encoding: str) -> BadInput:
                 rest = error.object.decode(encoding, "replace").replace("\ufffd", "")
                 if not rest.isascii():  # other non-ASCII text decodes, so the encoding is right
                     what = f"{location}: invalid byte sequence"
-                    return BadInput(what, "Fix that line and save the file again.")
+                    return BadInput(what, "Correct that line and save the file again.")
                 excerpt = (
                     before.rpartition(b"\n")[2][-_CONTEXT_BYTES:]
                     + after.partition(b"\n")[0][:_CONTEXT_BYTES]
