@@ -1,4 +1,4 @@
-"""Remarks on features that could not be computed or are NaN, with the causes."""
+"""Builds warnings about feature values that are NaN or could not be computed."""
 
 from __future__ import annotations
 

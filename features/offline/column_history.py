@@ -26,15 +26,15 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
     source = view.source
     columns = [name for name in view.columns_read() if name not in source.joined]
     if source.at is not None:
-        outside = open_external(source)
-        snapshot = outside.latest() if snapshot is None else snapshot
+        external = open_external(source)
+        snapshot = external.latest() if snapshot is None else snapshot
         required = [*dict.fromkeys((*_time_columns(source), *view.entity.keys, *source.id_columns))]
-        counts = outside.null_counts(snapshot, required, columns)
+        counts = external.null_counts(snapshot, required, columns)
         yield from _ColumnGaps(view, counts).remarks()
         values = {name for each in view.aggregations.values() for name in each.columns()}
         unchecked = [n for n in columns if n in values - {*required} and not counts.absent[n]]
-        yield from column_period_remarks(outside, snapshot, unchecked)
-        yield from outside.reading_remarks(snapshot, columns)
+        yield from column_period_remarks(external, snapshot, unchecked)
+        yield from external.reading_remarks(snapshot, columns)
     elif table := _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
@@ -70,7 +70,7 @@ def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
 def missing_values(
     load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
 ) -> Iterator[str]:
-    """Remarks on the periods of a load in which some columns are empty."""
+    """Reports time ranges in a load where a column is entirely null."""
     if _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
@@ -86,7 +86,7 @@ def _table_with_rows(source: Source, lake: Lake, snapshot: int | None) -> TableI
 
 @dataclass(frozen=True, slots=True)
 class _ColumnGaps:
-    """The nulls in the columns of a view. ``table`` is None for a table outside the lake."""
+    """Reports nulls in a view's input columns. ``table`` is None for external tables."""
 
     view: FeatureView
     counts: NullCounts
@@ -178,8 +178,8 @@ def _id_remarks(source: Source, counts: NullCounts) -> Iterator[str]:
         if name not in _time_columns(source) and (count := counts.nulls[name]):
             yield (
                 f"{_format_row_count(source, counts, count)} no value in {name!r} "
-                "(event_id=), so another "
-                f"copy of such an event counts twice. To give them ids, {_remedy(source, counts)}"
+                "(event_id=), so these events cannot be deduplicated. "
+                f"To add the ids, {_remedy(source, counts)}"
             )
 
 

@@ -1,7 +1,7 @@
-"""Finds columns that have values only for a part of their history.
+"""Detects time ranges in which a column is entirely null.
 
-A table format, a database or an export fills in nulls when a writer adds, drops or renames a
-column, so only the times of the nulls show what happened.
+When a column is added, dropped or renamed upstream, the affected rows are padded with nulls. The
+timestamps of those rows are the only evidence of the schema change.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tondo.features.offline.upkeep import day_of
 from tondo.features.outside.table import ExternalTable
 
 _SIGNIFICANCE_LEVEL = 0.001
-"""A run of nulls is reported if it is less likely than this at the column's usual fill rate."""
+"""The p-value below which a run of nulls is reported."""
 
 
 def column_period_remarks(

@@ -73,7 +73,7 @@ def reload_remarks(
     """Warns if a load of ``count`` rows without ids may be an edited copy of an earlier load."""
     scope = ", including historical joins" if source.has_facts else ""
     hint = (
-        f"If the files have all rows that {source.table} should have{scope}: "
+        f"To replace all of {source.table} with these files{scope}, run: "
         f"tondo features ingest {source.name} FILE --replace all"
     )
     if not source.has_facts:
@@ -116,7 +116,7 @@ def overlap_remarks(new: LoadReader, source: Source) -> Iterator[str]:
     if copies := count_copies(new, source):
         yield (
             f"these files have {rows_text(copies)} equal to another in all columns of "
-            f"{source.name}, and every copy counts. If the files overlap, declare the id "
+            f"{source.name}, and all copies are counted. If the files overlap, declare the id "
             f"columns with event_id= in the source, apply it, and run: "
             f"tondo features ingest {source.name} FILE --replace all"
         )
@@ -135,7 +135,7 @@ def _count_matches(
 
 @dataclass(frozen=True, slots=True)
 class _RowDigests:
-    """Digests of rows and of their event ids (0 for none), and the columns that have values."""
+    """Row hashes, event id hashes (0 if missing) and the names of non-empty columns."""
 
     contents: Numbers
     ids: Numbers

@@ -1,4 +1,4 @@
-"""Searches tables for the constants used in conditions, and stops once all are found."""
+"""Checks whether the constants in filter conditions occur in the data."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _MAX_EXAMPLES = 5
 
 @dataclass(slots=True, eq=False)
 class ConstantSearch:
-    """The search for the constants of one condition among the values that it tests.
+    """Tracks which of a condition's constants have been found in the data.
 
-    ``missing`` has the constants that match nothing so far, each with a similar value if there is
-    one. ``is_partial`` means that the search ended after ``rows`` rows, with more to come.
+    ``missing`` maps each unmatched constant to a similar value, or to None. ``is_partial`` is true
+    if the search stopped early, after scanning ``rows`` rows.
     """
 
     op: str

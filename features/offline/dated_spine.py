@@ -1,4 +1,4 @@
-"""Generates a spine from the lake, with a row per query time and entity known by then."""
+"""Generates a spine by pairing each query time with the entities known at that time."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _KNOWN_AT = "__known_at"
 
 @dataclass(frozen=True, slots=True)
 class DateRange:
-    """A range of query times: start, end (excluded) and step, in µs.
+    """Evenly spaced query times in [start, end). All fields are in microseconds.
 
     Without a step, ``end`` is the only query time.
     """
@@ -42,13 +42,15 @@ class DateRange:
     step: int | None = None
 
     def times(self) -> list[int]:
-        """The query times. Raises BadInput if there are none, or more than 100,000."""
+        """Returns the query times. Raises BadInput if there are none or over 100,000."""
         if self.end <= self.start:
             raise BadInput("the date range must end after it starts", "Pass a later end date.")
         if self.step is None:
             return [self.end]
         if self.step <= 0 or (self.end - self.start) // self.step >= _MAX_QUERY_TIMES:
-            raise BadInput(f"a step of {self.step} µs gives too many times", "Use a longer step.")
+            raise BadInput(
+                f"a step of {self.step} µs produces too many query times", "Use a longer step."
+            )
         return list(range(self.start, self.end, self.step))
 
 
@@ -127,7 +129,7 @@ def _first_events(
 def _valid_events(
     view: FeatureView, lake: Lake, snapshot: int, end: int, folder: Path
 ) -> Iterator[pa.Table]:
-    """The events that were available by ``end`` and are neither late nor duplicates, in pieces."""
+    """Yields batches of events available by ``end``, excluding late and duplicate events."""
     source = view.source
     required = (*view.entity.keys, source.event_time, source.available_at)
     columns = tuple(dict.fromkeys((*required, *source.deciding_columns(required))))
@@ -143,7 +145,7 @@ def _valid_events(
 
 
 def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
-    """One row for each entity, with its earliest time."""
+    """Returns the earliest timestamp for each entity."""
     groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN_AT, "min")])
     return (
         groups.select([*keys, f"{_KNOWN_AT}_min"])
@@ -155,7 +157,7 @@ def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
 def _rows(
     chunks: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, lag: int
 ) -> Iterator[pa.Table]:
-    """A row for each entity and each time that is at least ``lag`` µs after its first event."""
+    """Yields spine rows for each entity, starting ``lag`` µs after its first event."""
     query_times = np.array(times)
     size = max(1, PART_ROWS // len(times))
     for bucket in range(_BUCKETS if chunks else 0):

@@ -1,4 +1,4 @@
-"""Finds empty fields in a load of facts for which ``last()`` keeps the value of an earlier load."""
+"""Detects nulls in newly loaded facts that cause ``last()`` to return a stale value."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _MAX_COLUMNS_SHOWN = 5
 def stale_value_remarks(
     new: LoadReader, earlier: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
-    """A remark for each view that now mixes the values of a new row and an earlier one.
+    """Yields a warning for each view that now mixes new and stale values.
 
     Earlier loads are only read if the new one has empty fields.
     """
@@ -57,12 +57,12 @@ class _LastValueFields:
         }
 
     def columns_of(self, feature: str) -> list[str]:
-        """The columns that the value of a feature is computed from."""
+        """Returns a feature's input columns."""
         value = Aggregation("last", self._features[feature].spec.of)
         return sorted(value.columns())
 
     def stale_keys(self, new: LoadReader, earlier: LoadReader) -> dict[str, Numbers]:
-        """By feature, the keys that have a value in earlier rows but none in their new rows."""
+        """Maps each feature to the keys that had a value but are null in the new load."""
         empty = {name: [np.zeros(0, np.uint64)] for name in self._features}
         filled = {name: NumberSet() for name in self._features}
         for name, keys, has_value in self._values(new):
@@ -85,18 +85,18 @@ class _LastValueFields:
         return ", ".join(f"{name}={value}" for name, value in key.items())
 
     def _values(self, read: LoadReader) -> Iterator[tuple[str, Numbers, Mask]]:
-        """For each feature and piece: the keys of its rows, and whether each row has a value."""
+        """Yields (feature name, key hashes, non-null mask) for each batch and feature."""
         names = list(self._source.columns)
         for piece in read(names) if self._features else ():
             rows = deduplicate_facts(piece, self._view)
             columns, keys = typed_columns(rows, self._source, names), self._digests(rows)
             has_key = non_null_mask(rows, self._view.entity.keys)
             for name, feature in self._features.items():
-                taken = feature.take(columns, rows.num_rows)
-                if taken.values is not None:
-                    counts = taken.chosen & has_key
-                    has_value = taken.values.is_valid().to_numpy(zero_copy_only=False)
-                    yield name, keys[counts], has_value[counts]
+                inputs = feature.take(columns, rows.num_rows)
+                if inputs.values is not None:
+                    mask = inputs.chosen & has_key
+                    has_value = inputs.values.is_valid().to_numpy(zero_copy_only=False)
+                    yield name, keys[mask], has_value[mask]
 
     def _digests(self, rows: pa.Table) -> Numbers:
         keys = typed_columns(rows, self._source, self._view.entity.keys)
@@ -104,5 +104,5 @@ class _LastValueFields:
 
 
 def _is_last_value(spec: Aggregation) -> bool:
-    """Whether a feature is one value; lists and maps are meant to come from several rows."""
+    """Checks for a scalar ``last()``. Lists and maps combine several rows by design."""
     return spec.kind == "last" and not spec.k and spec.group is None

@@ -42,15 +42,14 @@ def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
     if not has_rows:
         return ["The result has no rows."]
     return [
-        f"{names_with_verb(list(empty.values()))} empty in every row. Check that the rows "
-        "have the keys of "
-        "the events, that their times are neither before the data nor long after it, and that "
-        "some event passes the features' conditions."
+        f"{names_with_verb(list(empty.values()))} empty in every row. Check that the spine's keys "
+        "match the event keys, that its timestamps fall within the data's time range, and that "
+        "the features' filters match at least one event."
     ]
 
 
 def is_always_null(joined: Path, column: str) -> bool:
-    """Whether a join's result has rows, and a column is null in all of them."""
+    """Checks whether a column is entirely null. Returns False for an empty result."""
     has_rows = False
     for batch in result_batches(joined, [column]):
         if batch.column(column).null_count < batch.num_rows:
@@ -95,7 +94,7 @@ def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
 def outdated_features(
     view: FeatureView, lake: Lake, cut: int, now: int
 ) -> tuple[list[str], int | None]:
-    """The features for which every event is too old at ``now``, and the newest event time.
+    """Returns the features whose events have all expired, and the latest event time.
 
     Without a stream, only events that were available before ``cut`` are served. All in UTC µs.
     """

@@ -40,7 +40,7 @@ class EventFile:
 
 @dataclass(frozen=True, slots=True)
 class EventFiles:
-    """The data files of a source's table as of a snapshot, and how the table buckets them."""
+    """A table's data files and bucketing scheme at one snapshot."""
 
     files: tuple[EventFile, ...]
     bucket_by: str | None = None
@@ -65,7 +65,7 @@ class EventFiles:
         return keys == (self.bucket_by,) and self.buckets % buckets == 0
 
     def of_bucket(self, bucket: int, buckets: int) -> tuple[EventFile, ...]:
-        """The files that hold a bucket's keys; files of null keys belong to no bucket."""
+        """Returns the files in a bucket. Files with null keys are excluded."""
         return tuple(f for f in self.files if f.bucket is not None and f.bucket % buckets == bucket)
 
 
@@ -127,7 +127,7 @@ class LakeEvents:
         return list(self._lake.describe(self._name).schema.names)
 
     def latest(self) -> int:
-        """The current snapshot. Raises NotFound with a hint to ingest the table."""
+        """Returns the current snapshot id. Raises NotFound if the table does not exist."""
         try:
             return self._lake.describe(self._name).snapshot or 0
         except NotFound as error:
@@ -141,7 +141,7 @@ class LakeEvents:
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> pa.Table:
-        """The rows of a snapshot for which every condition holds."""
+        """Returns the rows in a snapshot that match all conditions."""
         if snapshot == 0:
             table = self._lake.describe(self._name)
             return table.schema.empty_table().select(table.spec.checked(columns))
@@ -162,9 +162,9 @@ class LakeEvents:
 
 
 EventTable: TypeAlias = "LakeEvents | ExternalTable | JoinedEvents"
-"""The table behind a source, in the types that the source declares.
+"""A reader for a source's table that casts columns to their declared types.
 
-A snapshot is a number by which the same rows can be read again.
+Reading the same snapshot id again returns the same rows.
 """
 
 

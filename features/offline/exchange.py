@@ -1,4 +1,4 @@
-"""Exchange files, which move rows between tasks so that no process has to load a whole table.
+"""Shuffles rows between tasks through files, so that no process loads a whole table.
 
 An exchange file is an Arrow file with one record batch per bucket, or per part of the spine. A task
 reads only the batch that it needs. The files are on a disk that all tasks share, or in object
@@ -29,11 +29,11 @@ def write_split(
     # NumPy sorts numbers of up to 16 bits by counting, which is ten times as fast.
     order = np.argsort(partition_ids.astype(np.min_scalar_type(partitions)), kind="stable")
     ordered = table.take(pa.array(order)).combine_chunks()
-    cuts = np.searchsorted(partition_ids[order], np.arange(partitions + 1)).tolist()
+    boundaries = np.searchsorted(partition_ids[order], np.arange(partitions + 1)).tolist()
     with _open_writer(path, table.schema) as writer:
-        for start, end in itertools.pairwise(cuts):
+        for start, end in itertools.pairwise(boundaries):
             writer.write_batch(_one_batch(ordered.slice(start, end - start)))
-    return [end - start for start, end in itertools.pairwise(cuts)]
+    return [end - start for start, end in itertools.pairwise(boundaries)]
 
 
 def write_parts(path: ExchangePath, parts: Iterable[pa.Table]) -> list[int]:

@@ -11,16 +11,16 @@ from itertools import accumulate, pairwise
 from tondo.features.offline.lake import MARK_PREFIX, History, Snapshot
 
 _LANDING = re.compile(r".+/\d+/\d+")
-"""The digest of events that were copied from a log: stream, partition and first offset."""
+"""Matches the digest of a batch copied from a stream: stream/partition/first offset."""
 
 
 @dataclass(frozen=True, slots=True)
 class Footprint:
-    """A table's size and loads, as of the snapshot ``last``.
+    """A table's storage usage and load history as of the snapshot ``last``.
 
-    ``load_totals`` has the rows loaded up to and including each of ``load_times`` (UTC µs).
-    ``replaced_bytes`` are files that loads replaced, while the snapshot before them is kept.
-    ``version`` and ``cursor`` tell the lake where to continue reading.
+    ``load_totals`` contains the cumulative row count at each of ``load_times`` (UTC µs).
+    ``replaced_bytes`` is the size of replaced files that older snapshots still reference.
+    ``version`` and ``cursor`` mark where the next incremental update resumes.
     """
 
     last: Snapshot | None = None

@@ -59,7 +59,7 @@ from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 
 FUTURE_TOLERANCE = DAY
-"""How far ahead of the clock ``available_at`` may be, in µs (point-in-time rules, section 9)."""
+"""The maximum time that ``available_at`` may be in the future, in µs."""
 Mask = npt.NDArray[np.bool_]
 REASON, FILE = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""
@@ -68,7 +68,7 @@ RULE_VIOLATION_PREFIX = "not as expected: "
 REPLACED = f"{MARK_PREFIX}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
 TimeRange = tuple[int, int]
-"""Start and end of a range of event times, UTC µs; the end is excluded."""
+"""An event time range [start, end), in UTC µs."""
 ALL_TIME: TimeRange = (-(1 << 62), 1 << 62)
 """The range that covers all rows, including those without an event time."""
 
@@ -77,16 +77,21 @@ ALL_TIME: TimeRange = (-(1 << 62), 1 << 62)
 class IngestReport:
     """The result of an ingestion.
 
-    ``rows`` were added to the table. Three kinds went to the dead-letter table: ``refused`` rows
-    claim to be available in the future or break a rule (counted by name in ``broken_rules``),
-    ``malformed`` ones lack a time, and ``conflicting`` ones differ from a stored row with their
-    event id. ``left_out`` maps columns that were not loaded to the reason. ``remarks`` are
-    decisions about values, such as local times when clocks changed.
+    Refused, malformed and conflicting rows are written to the dead-letter table.
 
-    ``skipped`` files were already in the table; ``nothing_to_do`` means that all were. ``known``
-    rows were already there from other files and were not added again. Without an ``event_id``,
-    equal rows are separate events: such rows were added and are now ``doubled``. ``replaced`` rows
-    were removed to make room for the new ones.
+    Attributes:
+        rows: The number of rows added.
+        refused: Rows rejected for a future availability time or a rule violation.
+        malformed: Rows rejected for a missing timestamp.
+        nothing_to_do: Whether all files had already been ingested.
+        skipped: Files that had already been ingested.
+        left_out: Maps each skipped column to the reason.
+        known: Rows skipped because they were already stored.
+        doubled: Duplicate rows that were added because the source has no ``event_id``.
+        replaced: Existing rows removed by a replacement.
+        remarks: Warnings, for example about ambiguous local times.
+        conflicting: Rows that differ from the stored row with the same event id.
+        broken_rules: Violation counts by rule name.
     """
 
     table: str
@@ -133,32 +138,34 @@ def ingest(
     Raises NotFound for a missing file, BadInput with file, column and row for data that does not
     match the source, Unavailable if the disk is full. Nothing is added then.
     """
-    intake = plan_ingest(lake, source, files, again=again, format=format, needed=needed)
-    if not intake.todo:
-        return nothing_to_do(lake, intake)
-    source = intake.source
+    plan = plan_ingest(lake, source, files, again=again, format=format, needed=needed)
+    if not plan.todo:
+        return nothing_to_do(lake, plan)
+    source = plan.source
     now = (clock or SystemClock()).now()
-    screen = RowValidator(source, now + future_tolerance, future_tolerance, intake.is_first)
-    (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], again=again)
+    validator = RowValidator(source, now + future_tolerance, future_tolerance, plan.is_first)
+    (validator.duplicates,) = find_duplicates(
+        lake, validator, [whole_files(plan.todo)], again=again
+    )
     with known_rows(lake, source, again) as known:
         new = _yield_then_store_dead_letters(
-            lake, intake, screen, typed_pieces(intake, screen, progress, known)
+            lake, plan, validator, typed_pieces(plan, validator, progress, known)
         )
         try:
-            snapshot = lake.append(source.table, new, digest=intake.digest, summary=intake.marks)
+            snapshot = lake.append(source.table, new, digest=plan.digest, summary=plan.marks)
         except Conflict:
-            if again or not set(intake.digests) <= lake.describe(source.table).digests:
+            if again or not set(plan.digests) <= lake.describe(source.table).digests:
                 raise
-            return nothing_to_do(lake, intake)
-    return intake.report(screen.counts, snapshot, known=known.count)
+            return nothing_to_do(lake, plan)
+    return plan.report(validator.counts, snapshot, known=known.count)
 
 
 @dataclass(frozen=True, slots=True)
 class IngestPlan:
-    """The files that are still to be read, and the digest to record with them.
+    """The files to ingest and the digest to record in the new snapshot.
 
-    ``is_first`` says that the table had no rows before. ``remarks`` are about the skipped files,
-    and ``marks`` belong in the summary of the snapshot.
+    ``is_first`` is true if the table is empty. ``remarks`` contains warnings about skipped files,
+    and ``marks`` contains properties for the snapshot summary.
     """
 
     source: Source
@@ -209,9 +216,9 @@ class IngestPlan:
 
 def _violation_remarks(source: Source, count: int, rules: Iterable[str]) -> Iterator[str]:
     if count:
-        letters = dead_letter_name(source)
+        table_name = dead_letter_name(source)
         names = "; ".join(rules)
-        yield f"{count:,} rows failed expectations but were loaded (see {letters}): {names}"
+        yield f"{count:,} rows failed expectations but were loaded (see {table_name}): {names}"
 
 
 def _conflict_remarks(source: Source, count: int) -> Iterator[str]:
@@ -219,18 +226,18 @@ def _conflict_remarks(source: Source, count: int) -> Iterator[str]:
         rows = "1 row differs" if count == 1 else f"{count:,} rows differ"
         yield (
             f"{rows} from the stored row with the same {', '.join(source.id_columns)}. The stored "
-            f"rows still count, and the duplicates are in {dead_letter_name(source)}. To correct "
-            f"rows, load their whole days: tondo features ingest {source.name} FILE --replace DAY"
+            f"rows were kept, and the duplicates are in {dead_letter_name(source)}. To correct "
+            f"rows, reload entire days: tondo features ingest {source.name} FILE --replace DAY"
         )
 
 
 def _redelivery_remarks(source: Source, count: int) -> Iterator[str]:
-    """A remark on rows that differ from the stored ones only in when they became available."""
+    """Warns about rows that match stored rows except for their availability time."""
     if count and source.available_at != APPENDED:
         yield (
             f"skipped {rows_text(count)} whose {', '.join(source.id_columns)} is stored with a "
-            f"different {source.available_at}. The stored time still counts. To correct it, load "
-            f"whole days: tondo features ingest {source.name} FILE --replace DAY"
+            f"different {source.available_at}. The stored timestamp was kept. To correct it, "
+            f"reload entire days: tondo features ingest {source.name} FILE --replace DAY"
         )
 
 
@@ -330,7 +337,7 @@ def _check_columns(rows: TypedRows, source: Source, required: Collection[str] | 
 
 
 def digest_of(rows: TypedRows, source: Source) -> str:
-    """The digest of a file's bytes and of the columns that its folders add."""
+    """Hashes a file's contents and any partition values in its path."""
     digest = file_digest(rows.file.path)
     folders = {n: v for n, v in rows.file.folders.items() if n in source.columns}
     if not folders.keys() - rows.names.keys():
@@ -358,7 +365,7 @@ class RowValidator:
     _position: int = field(default=0, init=False)
 
     def accept(self, rows: pa.Table, file: str, known: KnownRows | None = None) -> pa.Table:
-        """The valid rows that are not ``known``; invalid ones are kept as dead letters."""
+        """Returns the valid new rows, and collects invalid rows as dead letters."""
         if self.source.available_at == APPENDED:  # files have no append time: use the event time
             index = rows.column_names.index(APPENDED)
             rows = rows.set_column(index, APPENDED, rows.column(self.source.event_time))
@@ -431,7 +438,7 @@ class RowValidator:
 
 
 LoadShard = Sequence[tuple[TypedRows, Sequence[int] | None]]
-"""One validator's part of a load: files, each with its row groups or None for all."""
+"""The (file, row groups) pairs assigned to one validator. None selects all row groups."""
 
 
 def whole_files(files: Iterable[TypedRows]) -> LoadShard:
@@ -441,30 +448,30 @@ def whole_files(files: Iterable[TypedRows]) -> LoadShard:
 
 def find_duplicates(
     lake: Lake,
-    screen: RowValidator,
-    shares: Sequence[LoadShard],
+    validator: RowValidator,
+    shards: Sequence[LoadShard],
     *,
     again: bool = False,
     span: TimeRange | None = None,
 ) -> Sequence[Ints | None]:
     """Returns the duplicate positions in each shard. ``span`` is the range being replaced.
 
-    Reads nothing unless the source has a uniqueness rule. ``screen`` is not changed.
+    Reads nothing unless the source has a uniqueness rule. ``validator`` is not changed.
     """
-    source = screen.source
+    source = validator.source
     if not source.unique_columns:
-        return [None] * len(shares)
-    starts = [0] * len(shares)
+        return [None] * len(shards)
+    starts = [0] * len(shards)
 
     def read() -> Iterator[pa.Table]:
         position = 0
-        for index, share in enumerate(shares):
+        for index, shard in enumerate(shards):
             starts[index] = position
-            for file, groups in share:
+            for file, groups in shard:
                 for rows in replace(file, remarks=Remarks()).tables(groups):
                     positions = pa.array(np.arange(position, position + rows.num_rows))
                     position += rows.num_rows
-                    trial = RowValidator(source, screen.latest, screen.tolerance)
+                    trial = RowValidator(source, validator.latest, validator.tolerance)
                     yield trial.accept(rows.append_column(POSITION, positions), "", stored_ids)
 
     with known_rows(lake, source, again) as known:
@@ -476,12 +483,12 @@ def find_duplicates(
 
 
 def conflict_reason(source: Source) -> str:
-    """The reason in the dead letter of a row that has a known event id but other values."""
+    """Returns the dead-letter reason for a row that conflicts with a stored event."""
     return f"differs from the stored row with the same {', '.join(source.id_columns)}"
 
 
 def dead_letter_table(source: Source) -> TableSpec:
-    """The table of a source's dead letters: its columns, the reason and the file."""
+    """Returns the dead-letter table spec: the source's columns plus reason and file."""
     columns = source_table(source).schema
     fields = [*columns, pa.field(REASON, pa.string()), pa.field(FILE, pa.string())]
     return TableSpec(dead_letter_name(source), pa.schema(fields))
@@ -507,34 +514,36 @@ def store_dead_letters(
 
 
 def typed_pieces(
-    intake: IngestPlan,
-    screen: RowValidator,
+    plan: IngestPlan,
+    validator: RowValidator,
     progress: ProgressCallback | None,
     known: KnownRows | None = None,
 ) -> Iterator[pa.Table]:
-    """Yields the valid rows of all pending files, counting them in ``screen``."""
-    task, rows_read = f"ingest {intake.source.name}", 0
-    total = sum(rows.reader.rows for rows in intake.todo)
-    for rows in intake.todo:
+    """Yields the valid rows of all pending files, counting them in ``validator``."""
+    task, rows_read = f"ingest {plan.source.name}", 0
+    total = sum(rows.reader.rows for rows in plan.todo)
+    for rows in plan.todo:
         for table in rows.tables():
-            yield screen.accept(table, rows.file.name, known)
+            yield validator.accept(table, rows.file.name, known)
             rows_read += table.num_rows
             if progress is not None:
                 progress(task, rows_read, max(rows_read, total))
 
 
 def _yield_then_store_dead_letters(
-    lake: Lake, intake: IngestPlan, screen: RowValidator, pieces: Iterator[pa.Table]
+    lake: Lake, plan: IngestPlan, validator: RowValidator, pieces: Iterator[pa.Table]
 ) -> Iterator[pa.Table]:
     """Yields ``pieces``, then stores the dead letters before the rows are committed."""
     yield from pieces
-    store_dead_letters(lake, intake.source, screen.dead, intake.digest, screen.counts["unexpected"])
+    store_dead_letters(
+        lake, plan.source, validator.dead, plan.digest, validator.counts["unexpected"]
+    )
 
 
-def nothing_to_do(lake: Lake, intake: IngestPlan) -> IngestReport:
+def nothing_to_do(lake: Lake, plan: IngestPlan) -> IngestReport:
     """Returns the report for a load whose files were all ingested before."""
-    report = intake.report(Counter(), lake.describe(intake.source.table).snapshot)
-    return replace(report, nothing_to_do=True, remarks=intake.remarks)
+    report = plan.report(Counter(), lake.describe(plan.source.table).snapshot)
+    return replace(report, nothing_to_do=True, remarks=plan.remarks)
 
 
 def replace_range(
@@ -565,21 +574,21 @@ def replace_range(
             f"To append rows, run: tondo features ingest {source.name} FILE. To replace all rows, "
             "add --replace all.",
         )
-    intake = plan_ingest(lake, source, files, replacing=True, format=format, needed=needed)
-    source = intake.source
+    plan = plan_ingest(lake, source, files, replacing=True, format=format, needed=needed)
+    source = plan.source
     now = (clock or SystemClock()).now()
-    screen = RowValidator(source, now + future_tolerance, future_tolerance, first=True)
-    (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], span=span)
-    time, table, old = (
+    validator = RowValidator(source, now + future_tolerance, future_tolerance, first=True)
+    (validator.duplicates,) = find_duplicates(lake, validator, [whole_files(plan.todo)], span=span)
+    time, table, conditions = (
         source.event_time,
         LakeEvents(lake, source.table),
         range_conditions(source, span),
     )
-    missing = _missing_columns(lake, intake)
+    missing = _missing_columns(lake, plan)
     columns = [*dict.fromkeys([*missing, *source.given_columns])]
     old_days, new_days = Counter[int](), Counter[int]()
     old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
-    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *columns])], old):
+    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *columns])], conditions):
         old_days.update(rows_by_day([piece[time]]))
         old_values.update(value_counts(piece, columns))
         old_rows += piece.num_rows
@@ -590,62 +599,66 @@ def replace_range(
         has_outside_id = known.ids_outside(*span)
         duplicates = []
         for rows in _check_in_range(
-            source, span, typed_pieces(intake, screen, progress), day_remarks
+            source, span, typed_pieces(plan, validator, progress), day_remarks
         ):
             new_days.update(rows_by_day([rows[time]]))
             new_values.update(value_counts(rows, columns))
             if source.event_id:
                 duplicates.append(rows.filter(pa.array(has_outside_id(rows))))
-                screen.counts["elsewhere"] += duplicates[-1].num_rows
+                validator.counts["elsewhere"] += duplicates[-1].num_rows
             yield rows
         if span == ALL_TIME and old_rows and not new_days:
             raise BadInput(
                 f"replacing would leave {source.table} empty: the files have no valid rows",
-                "Nothing was changed. See how they are read with: tondo features preview FILE",
+                "Nothing was changed. To check the files, run: tondo features preview FILE",
             )
         reasons = Counter(
-            reason for letters in screen.dead for reason in letters[REASON].to_pylist()
+            reason for letters in validator.dead for reason in letters[REASON].to_pylist()
         )
         if not source.has_facts:
-            check_no_emptied_days(old_days, new_days, (each[time] for each in screen.dead), reasons)
+            check_no_emptied_days(
+                old_days, new_days, (each[time] for each in validator.dead), reasons
+            )
         if new_days:  # otherwise whole rows are removed on purpose
-            at_risk = {name: user for name, user in (readers or {}).items() if name in missing}
+            at_risk = {
+                name: consumer for name, consumer in (readers or {}).items() if name in missing
+            }
             check_no_erased_columns(source, old_values, new_values, at_risk)
         if source.event_id:
-            check_no_revived_duplicates(table, source, old, span, has_outside_id, duplicates)
+            check_no_revived_duplicates(table, source, conditions, span, has_outside_id, duplicates)
 
     with known_rows(lake, source) as known:
-        rows = _yield_then_store_dead_letters(lake, intake, screen, validate_rows(known))
-        summary = {**intake.marks, REPLACED: str(now)}
+        rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(known))
+        summary = {**plan.marks, REPLACED: str(now)}
         if span == ALL_TIME:
             summary |= marks_for_replace_all(
-                lake.describe(source.table), source, intake.digests, format
+                lake.describe(source.table), source, plan.digests, format
             )
-        result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
-    report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
+        result = lake.replace(source.table, conditions, rows, digest=plan.digest, summary=summary)
+    report = plan.report(validator.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
         *day_remarks,
         *(() if source.has_facts else row_loss_remarks(source.table, old_days, new_days)),
         *(erased_value_remarks(source.table, old_values, new_values, missing) if new_days else ()),
-        *_outside_duplicate_remarks(source, screen.counts["elsewhere"]),
+        *_outside_duplicate_remarks(source, validator.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
 
 
-def _missing_columns(lake: Lake, intake: IngestPlan) -> list[str]:
+def _missing_columns(lake: Lake, plan: IngestPlan) -> list[str]:
     """Returns the table's columns that are missing from the source or from any file."""
-    source = intake.source
+    source = plan.source
     omitted = [
         name
         for name in source.given_columns
-        if any(name not in rows.names and name not in rows.file.folders for rows in intake.todo)
+        if any(name not in rows.names and name not in rows.file.folders for rows in plan.todo)
     ]
     return [*undeclared_columns(lake.describe(source.table), source), *omitted]
 
 
 def range_conditions(source: Source, span: TimeRange) -> list[Condition]:
-    """The conditions for the rows whose event time is in a range."""
+    """Returns filter conditions that select an event time range."""
     if span == ALL_TIME:
         return []
     start, end = span
@@ -656,8 +669,8 @@ def _outside_duplicate_remarks(source: Source, count: int) -> Iterator[str]:
     if count:
         yield (
             f"{count:,} of the new rows have the same {', '.join(source.id_columns)} as a row "
-            "outside the range. Of these duplicates, the first to become available counts. To move "
-            "a row, replace a range that has both its old and its new time"
+            "outside the range. Features use the duplicate that became available first. To move "
+            "a row, replace a range that covers both its old and new timestamps"
         )
 
 

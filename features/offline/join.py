@@ -50,7 +50,7 @@ class JoinReport:
 
 
 class Join(Protocol):
-    """A point-in-time join with one lake, in this process or on Ray."""
+    """A callable that runs point-in-time joins against a lake, locally or on Ray."""
 
     def __call__(
         self,
@@ -62,12 +62,11 @@ class Join(Protocol):
         inclusive: bool = False,
         snapshots: Mapping[str, int] | None = None,
     ) -> JoinReport:
-        """Joins a spine: a table, or a Parquet, CSV or NDJSON file.
+        """Joins features onto a spine, given as a table or a Parquet, CSV or NDJSON file.
 
-        ``out`` (.parquet, .arrow or .csv) gets the spine's columns and rows, in order, and one
-        column ``view__feature`` per feature. ``snapshots`` maps tables to the snapshots to read, by
-        default the latest. Raises BadInput, NotFound or Unavailable, and then leaves ``out`` as it
-        was.
+        Writes the spine rows to ``out`` (.parquet, .arrow or .csv) in their original order, adding
+        a ``view__feature`` column per feature. ``snapshots`` maps table names to snapshot ids and
+        defaults to the latest. Raises BadInput, NotFound or Unavailable without modifying ``out``.
         """
         ...
 
@@ -96,7 +95,7 @@ def join_local(
     progress: ProgressCallback | None = None,
     **options: Any,
 ) -> JoinReport:
-    """Joins a spine in this process, without Ray; the ``options`` are those of ``Join``."""
+    """Runs a point-in-time join in this process. See ``Join`` for the ``options``."""
     threads = min(pa.cpu_count(), MAX_THREADS)
     run = thread_runner(progress, threads)
     return run_join(plan, lake, spine, Path(out), run, threads, **options)
@@ -124,7 +123,7 @@ def run_join(
     started = time.monotonic()
     check_output(out)
     snapshot_ids = read_snapshots(plan, lake, snapshots)
-    bad = BadValues()
+    bad_values = BadValues()
     with pin_snapshots(lake, snapshot_ids), ExitStack() as stack:
 
         def scratch() -> ExchangePath:
@@ -132,10 +131,10 @@ def run_join(
                 return stack.enter_context(scratch_at(exchange))
             return stack.enter_context(scratch_beside(out))
 
-        outside = copy_external_events(
+        external_files = copy_external_events(
             plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch
         )
-        sources = files_of(plan, lake, snapshot_ids, outside)
+        sources = files_of(plan, lake, snapshot_ids, external_files)
         events = sum(files.rows for files in sources.values()) if sources else 0
         is_small = events <= IN_MEMORY_ROWS and _spine_rows(spine) <= MOST_SPINE
         if sources is None or (is_small and not always_staged):
@@ -147,16 +146,16 @@ def run_join(
                 time_column=time_column,
                 inclusive=inclusive,
                 snapshots=snapshot_ids,
-                outside=outside,
-                bad=bad,
+                outside=external_files,
+                bad=bad_values,
             )
             starts = range(0, joined.num_rows or 1, PART_ROWS)
             count = write_tables(out, (joined.slice(start, PART_ROWS) for start in starts))
         else:
             buckets = bucket_count(max(events, _spine_rows(spine)), workers)
             job = JoinJob(plan, time_column, inclusive, scratch(), buckets)
-            count = staged_join(job, spine, sources, out, run, bad)
-    return JoinReport(str(out), count, time.monotonic() - started, snapshot_ids, bad)
+            count = staged_join(job, spine, sources, out, run, bad_values)
+    return JoinReport(str(out), count, time.monotonic() - started, snapshot_ids, bad_values)
 
 
 def join_table(
@@ -259,7 +258,7 @@ def rows_to_join(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) ->
 
 
 def _spine_rows(spine: pa.Table | str | Path) -> int:
-    """The number of rows, or 0 for text files, which do not record it."""
+    """Returns the spine's row count. Text files count as 0, since their size is unknown."""
     if isinstance(spine, pa.Table):
         return int(spine.num_rows)
     return sum(row_count(file) for file in data_files([spine]))

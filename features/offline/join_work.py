@@ -47,12 +47,12 @@ class JoinJob:
         return f"{self.folder}/spine.arrow"
 
     def keys_of_part(self, view: ViewPlan, part: int) -> str:
-        """The file of a part's keys, by bucket; views with the same key share it."""
+        """Returns the path of a spine part's bucketed keys, shared by views with that key."""
         keys = [other.key_columns for other in self.plan.views]
         return f"{self.folder}/keys-{keys.index(view.key_columns)}-{part}.arrow"
 
     def events_of_chunk(self, view: ViewPlan, chunk: int) -> str:
-        """The file of a chunk's events, by bucket; views of one source and entity share it."""
+        """Returns the path of a chunk's bucketed events for a view's source and entity."""
         sides = [event_side(other) for other in self.plan.views]
         return f"{self.folder}/events-{sides.index(event_side(view))}-{chunk}.arrow"
 
@@ -63,7 +63,7 @@ class JoinJob:
 
 @dataclass(frozen=True, slots=True)
 class EventChunk:
-    """Stage 1: some files of a source, to be split by one view's entity key.
+    """A stage 1 task that partitions a group of source files by entity key.
 
     The ``repeated`` files list the row numbers of duplicates to skip.
     """
@@ -91,7 +91,7 @@ class BucketSlice:
 
 @dataclass(frozen=True, slots=True)
 class BucketRange:
-    """Stage 2: one bucket of one view, for some parts of the spine.
+    """A stage 2 task that computes a view for one bucket and a range of spine parts.
 
     There are ``rows`` events. If the table is bucketed by the view's key, they are in its own
     ``files``, and the rows in ``repeated`` are skipped. Otherwise they are in ``exchanged``, the
@@ -152,8 +152,8 @@ def split_task(work: BucketRange, cuts: Sequence[int]) -> list[BucketRange]:
     size = max(1, -(-len(unwindowed) // _MAX_GROUPS))
     groups = [tuple(unwindowed[i : i + size]) for i in range(0, len(unwindowed), size)]
     spans = list(itertools.pairwise([None, *cuts, None])) if windowed else []
-    shares = [(windowed, *span) for span in spans] + [(group, None, None) for group in groups]
-    return [replace(work, share=BucketSlice(i, *share)) for i, share in enumerate(shares)]
+    slices = [(windowed, *span) for span in spans] + [(group, None, None) for group in groups]
+    return [replace(work, share=BucketSlice(i, *bounds)) for i, bounds in enumerate(slices)]
 
 
 def _is_windowed(view: ViewPlan, feature: str) -> bool:
@@ -162,7 +162,7 @@ def _is_windowed(view: ViewPlan, feature: str) -> bool:
 
 
 def read_task_events(work: BucketRange) -> pa.Table:
-    """The events that a task needs."""
+    """Reads the events needed to compute a task's features."""
     view, source, share = work.view, work.view.view.source, work.share
     if not (work.files or work.exchanged):
         types = source.columns
@@ -184,7 +184,7 @@ def _window_start(view: ViewPlan, time: int) -> int:
 
 
 def filter_time_range(rows: pa.Table, column: str, start: int | None, end: int | None) -> pa.Table:
-    """The rows whose time, UTC µs, is in ``[start, end)``; a null time counts as 0."""
+    """Selects rows in ``[start, end)`` (UTC µs). Null timestamps are treated as 0."""
     if start is None and end is None:
         return rows
     times = numbers_of(as_dtype(rows.column(column), "time"))
@@ -208,11 +208,10 @@ _ROW, _ID = "__row", "__id"
 
 @dataclass(frozen=True, slots=True)
 class IdChunk:
-    """Some files of a source, to be split by event id into ``result``; ``columns`` break ties.
+    """A task that partitions source files by event id and writes them to ``result``.
 
-    Rows with equal ids are one event, whatever their keys. Tasks of one key's bucket see only their
-    own events, so events are bucketed once more, by id. The numbers of the repeated rows are
-    written in sorted order, and readers of the events skip these rows.
+    Duplicate events may have different entity keys, so deduplication needs its own shuffle. It
+    produces sorted row numbers for readers to skip. ``columns`` are used to break ties.
     """
 
     source: Source
@@ -224,7 +223,7 @@ class IdChunk:
 
 @dataclass(frozen=True, slots=True)
 class IdBucket:
-    """One bucket of ids, over all chunks; the numbers of repeated rows go into ``result``."""
+    """A task that finds duplicates in an id bucket and writes their row numbers to ``result``."""
 
     source: Source
     chunks: tuple[str, ...]
@@ -233,7 +232,7 @@ class IdBucket:
 
 
 def split_ids(work: IdChunk) -> None:
-    """Splits the events that are valid and not late by id, with their row numbers."""
+    """Partitions valid, on-time events by id, retaining their row numbers."""
     source = work.source
     events = read_files(work.files, source, work.columns)
     numbers = [np.arange(file.first, file.first + file.rows) for file in work.files]
@@ -246,7 +245,7 @@ def split_ids(work: IdChunk) -> None:
 
 
 def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArray[np.int64]:
-    """The bucket of every event by its id; events without one are spread evenly."""
+    """Assigns events to buckets by id. Events without an id are assigned round-robin."""
     ids = event_ids(events, source)
     if pa.types.is_floating(ids.type):
         ids = pc.add(ids, 0.0).cast(pa.string())
@@ -257,7 +256,7 @@ def buckets_of_ids(events: pa.Table, source: Source, buckets: int) -> npt.NDArra
 
 
 def find_repeated(work: IdBucket) -> int:
-    """Writes the numbers of one bucket's repeated rows; returns how many there are."""
+    """Writes the row numbers of a bucket's duplicate events and returns their count."""
     events = read_partition(work.chunks, work.bucket)
     repeated = repeated_ids(events, work.source)
     if repeated is None:

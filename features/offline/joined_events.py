@@ -53,7 +53,7 @@ class JoinedEvents:
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()
     ) -> pa.Table:
-        """The rows of a snapshot for which every condition holds."""
+        """Returns the rows in a snapshot that match all conditions."""
         return pa.concat_tables(self.pieces(snapshot, columns, where))
 
     def pieces(
@@ -74,7 +74,7 @@ class JoinedEvents:
             yield rows.select(columns)
 
     def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValues, int]:
-        """The errors and NaN in the joined columns of a plan, and the number of rows."""
+        """Returns the error and NaN counts for joined columns, and the total row count."""
         time_column = self._source.available_at
         pieces = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, time_column])])
         with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
@@ -84,8 +84,8 @@ class JoinedEvents:
 
 def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
     """Checks whether a plan reads few events. The size of external tables is unknown."""
-    is_outside = any(view.view.source.at is not None for view in plan.views)
-    return not is_outside and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
+    is_external = any(view.view.source.at is not None for view in plan.views)
+    return not is_external and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
 
 
 def _join_each_batch(
@@ -127,7 +127,7 @@ def _join_all(
     time_column: str,
     folder: Path,
 ) -> JoinReport:
-    """Joins all pieces at once, and writes the result into a file in the folder."""
+    """Joins all batches in one pass and writes the result to ``folder``."""
     write_parts(folder / "rows.arrow", pieces)
     rows, out = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
     return join_local(plan, lake, rows, out, time_column=time_column, snapshots=snapshots)

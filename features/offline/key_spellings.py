@@ -1,4 +1,4 @@
-"""Finds text keys and ids that an export has probably altered, so that they no longer match."""
+"""Detects string keys and ids that an export has mangled, such as 7 becoming 7.0."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Finds rows that a source's table already has, for example because monthly files overlap.
+"""Detects incoming rows that are already stored, for example from overlapping exports.
 
-Equal rows have equal event times. So only data files with overlapping times are read, each of them
-once, and their other columns only if times match. A known event id can come with another time, so
-ids are read from the files whose range of ids overlaps. Rows are compared by digest.
+Rows are compared by hash. Only data files with overlapping event times are read, and other columns
+are loaded only when timestamps match. An event id can recur with a different timestamp, so id
+lookups prune files by id range instead.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ _MAX_SEARCH_ROWS = 50_000
 
 
 class KnownRows:
-    """Compares new rows with a source's table; created by ``known_rows``.
+    """Checks incoming rows against a source's table. Create it with ``known_rows``.
 
-    ``count`` is the number of rows passed to ``split`` that the table already had. With ``again``,
-    such rows are added anyway, and not counted. ``redelivered`` of them were stored with
-    another ``available_at``.
+    ``count`` is the number of already stored rows seen by ``split``. ``redelivered`` counts those
+    stored with a different ``available_at``. With ``again``, identical rows are added and not
+    counted.
     """
 
     def __init__(self, table: _TableSnapshot, again: bool = False) -> None:
@@ -68,10 +68,10 @@ class KnownRows:
         return self.split(rows)[0]
 
     def split(self, rows: pa.Table) -> tuple[pa.Table, pa.Table]:
-        """The rows to add, and those that contradict a stored row with the same event id.
+        """Returns (rows to add, rows that conflict with a stored event).
 
-        Without an ``event_id``, equal rows are separate events: they are counted but added. With
-        one, the stored row stays the one that counts, whatever the times and values of a new one.
+        If the source has an ``event_id``, the stored row wins a conflict. Otherwise, identical rows
+        are treated as separate events, so they are counted but still added.
         """
         if self._source.event_id is None:
             self.count += 0 if self._again else int(self._equal(self._rows, rows).sum())
@@ -93,18 +93,18 @@ class KnownRows:
             return rows, rows.slice(0, 0)
         return rows.filter(pa.array(~dropped)), rows.filter(pa.array(differs))
 
-    def ids_outside(self, first: int, end: int) -> Callable[[pa.Table], Mask]:
+    def ids_outside(self, start: int, end: int) -> Callable[[pa.Table], Mask]:
         """Returns a predicate for ids stored with an event time outside ``[first, end)``."""
-        return self.values_outside(self._source.id_columns, first, end)
+        return self.values_outside(self._source.id_columns, start, end)
 
     def values_outside(
-        self, columns: Sequence[str], first: int, end: int
+        self, columns: Sequence[str], start: int, end: int
     ) -> Callable[[pa.Table], Mask]:
         """Returns a predicate for ``columns`` values stored outside ``[first, end)``."""
 
         def outside(rows: pa.Table) -> pa.Table:
             times = micros(rows.column(self._source.event_time))
-            return rows.filter(pa.array((times < first) | (times >= end)))
+            return rows.filter(pa.array((times < start) | (times >= end)))
 
         return _SeenIds(replace(self._table, id_columns=columns), outside).has
 
@@ -131,7 +131,7 @@ def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[Know
 
 @dataclass(frozen=True)
 class _TableSnapshot:
-    """A snapshot of a source's table, with the range of event times of each data file.
+    """A table snapshot with each data file's event time range.
 
     A lake without files is treated as one file.
     """
@@ -170,10 +170,10 @@ class _TableSnapshot:
                     low is None or high is None or (low <= ends["max"] and ends["min"] <= high)
                     for low, high in zip(lower, upper, strict=True)
                 ]
-                near = np.flatnonzero(overlaps)
+                candidates = np.flatnonzero(overlaps)
             else:
-                near = _ranges_containing(lower, upper, values.cast(pa.int64()).to_numpy())
-            files = np.intersect1d(files, near)
+                candidates = _ranges_containing(lower, upper, values.cast(pa.int64()).to_numpy())
+            files = np.intersect1d(files, candidates)
         return files
 
     @cached_property
@@ -194,7 +194,7 @@ class _TableSnapshot:
         return ranges
 
     def read(self, files: Sequence[int], columns: Sequence[str]) -> Iterator[pa.Table]:
-        """The rows of some files, in pieces of bounded size."""
+        """Reads the given files in batches of bounded size."""
         if not self.files:
             yield self.lake.scan(self.source.table, columns=columns, snapshot=self.snapshot)
             return
@@ -206,12 +206,12 @@ def _ranges_containing(lower: Ints, upper: Ints, values: Ints) -> Ints:
     """Returns the indices of the ranges that contain any of the values."""
     if not len(values):
         return np.zeros(0, dtype=np.int64)
-    near = np.flatnonzero((lower <= values.max()) & (upper >= values.min()))
-    if not len(near):
-        return near
+    candidates = np.flatnonzero((lower <= values.max()) & (upper >= values.min()))
+    if not len(candidates):
+        return candidates
     ordered = np.sort(values)
-    first = np.searchsorted(ordered, lower[near])
-    return near[first < np.searchsorted(ordered, upper[near], side="right")]
+    first = np.searchsorted(ordered, lower[candidates])
+    return candidates[first < np.searchsorted(ordered, upper[candidates], side="right")]
 
 
 def _table(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
@@ -227,7 +227,7 @@ def _table(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
 
 
 class _SeenRows:
-    """Digests of some columns, for the data files that had to be read so far.
+    """A lazily populated set of hashes of stored rows, restricted to ``columns``.
 
     ``halves`` is how many of the two 64-bit halves of each digest are compared. One is enough where
     a collision only costs time.
@@ -241,7 +241,7 @@ class _SeenRows:
         self._halves = [NumberSet(folder) for _ in range(halves)]
 
     def positions(self, rows: pa.Table) -> Ints:
-        """The positions of the rows whose columns match a row of the table."""
+        """Returns the indices of the input rows that match a stored row."""
         files = self._files_for(rows)
         if not len(files):
             return files
@@ -268,7 +268,7 @@ class _SeenRows:
 
 
 class _SeenIds(_SeenRows):
-    """The event ids of the stored rows that are not late and that a filter keeps."""
+    """The event ids of stored, on-time rows that pass a filter."""
 
     def __init__(self, table: _TableSnapshot, keep: Filter) -> None:
         super().__init__(table, table.id_columns)
@@ -315,7 +315,7 @@ class _SeenIds(_SeenRows):
 
 Numbers = npt.NDArray[np.uint64]
 IN_MEMORY = 1 << 20
-"""The size up to which a run is kept in memory; larger runs are in files."""
+"""The maximum length of an in-memory sorted run. Longer runs spill to disk."""
 
 
 class NumberSet:
@@ -340,7 +340,7 @@ class NumberSet:
         self._runs.append(run)
 
     def has(self, numbers: Numbers) -> npt.NDArray[np.bool_]:
-        """Whether each of the numbers is in the set."""
+        """Returns a boolean membership mask for ``numbers``."""
         order = np.argsort(numbers)
         ordered = numbers[order]  # neighbors are then looked up in the same part of a file
         are_known = np.zeros(len(numbers), dtype=bool)
@@ -374,7 +374,7 @@ _FIRST_BYTES = np.array([(1 << 8 * count) - 1 for count in range(_WORD + 1)], dt
 
 
 def row_digests(columns: Sequence[pa.Array]) -> Words:
-    """The digest of every row: 128 bits, as an array of shape (2, rows).
+    """Computes a 128-bit hash per row, returned as an array of shape (2, rows).
 
     An accidental collision is practically impossible even among billions of rows. The seeds are
     random for each process: nobody can construct a collision, and digests from different processes
@@ -410,13 +410,13 @@ def _words(values: pa.Array) -> Words:
     return np.asarray(integers.view(np.uint64))
 
 
-def _hash_strings(texts: pa.Array) -> Words:
-    _, offsets, content = texts.buffers()
-    ends = np.frombuffer(offsets, dtype=np.int32)[texts.offset :][: len(texts) + 1]
+def _hash_strings(strings: pa.Array) -> Words:
+    _, offsets, content = strings.buffers()
+    ends = np.frombuffer(offsets, dtype=np.int32)[strings.offset :][: len(strings) + 1]
     starts, lengths = ends[:-1].astype(np.int64) - ends[0], np.diff(ends).astype(np.int64)
-    used = content[ends[0] : ends[-1]].to_pybytes() if content else b""
+    data = content[ends[0] : ends[-1]].to_pybytes() if content else b""
     # View a word at every byte offset, because strings are not aligned.
-    words = np.ndarray(len(used) + 1, "<u8", used + bytes(_WORD), strides=(1,))
+    words = np.ndarray(len(data) + 1, "<u8", data + bytes(_WORD), strides=(1,))
 
     def word(rows: Ints, index: int) -> Words:
         left = np.minimum(lengths[rows] - _WORD * index, _WORD)

@@ -27,10 +27,10 @@ def label_remarks(
 ) -> Iterator[str]:
     """Warns if the label in a join result is always null or has conflicting values."""
     if is_always_null(joined, label.name):
-        happened = "" if label.is_id else "happen at the row's time or later, and "
+        timing_clause = "" if label.is_id else "happen at the row's time or later, and "
         yield (
             f"The label is empty in every row. Its event must have the row's "
-            f"{', '.join(label.on)}, {happened}become known within {duration(label.horizon)} "
+            f"{', '.join(label.on)}, {timing_clause}become known within {duration(label.horizon)} "
             "after the row."
         )
         return
@@ -71,6 +71,6 @@ def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
         yield (
             f"{source.table} has labels with the same {', '.join(names)} that differ in "
             f"{', '.join(compared)} ({count:,} case{'s' * (count > 1)}). The "
-            f"{'largest' if label.is_id else 'smallest'} value is used. Correct the rows, or name "
-            "a column that orders them with sequence= in the source."
+            f"{'largest' if label.is_id else 'smallest'} value is used. Correct the rows, or set "
+            "sequence= in the source to break ties."
         )

@@ -1,4 +1,4 @@
-"""Labels: the outcome of a row, which becomes known only some time later.
+"""Attaches labels to spine rows from outcome events that arrive later.
 
 A label is the first value of an entity's events that happened at the row's time or later and became
 known within the horizon. As of the end of the horizon this is a windowed feature, so the feature
@@ -30,12 +30,16 @@ from tondo.features.values.naming import did_you_mean
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """Defines a label: a source's value and the horizon (µs) within which it must be known.
+    """Defines how to derive a label from a source's events.
 
-    ``column`` may be an expression over the source's columns; ``where`` selects the events that
-    count. ``on`` are columns that the source and the spine have in common: an entity's key or, with
-    ``is_id``, the id of a request. With ``is_id`` the newest value that became known in time
-    counts, whenever it happened. ``name`` is the new column of the spine.
+    Attributes:
+        column: The label column, or an expression over the source's columns.
+        horizon: The maximum delay before the label becomes available, in µs.
+        on: The columns that join the source to the spine.
+        is_id: Whether ``on`` is a request id instead of an entity key. If true, the latest
+            value available within the horizon is used, even if it predates the row.
+        name: The name of the output column.
+        where: An optional filter on the events.
     """
 
     source: Source
@@ -53,14 +57,14 @@ class Label:
 
 
 def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
-    """The label as a plan with one column, evaluated at the end of the horizon.
+    """Builds a single-column plan that evaluates the label at the end of its horizon.
 
     In ``inclusive`` joins, events at a row's own time are features and therefore not labels. Raises
     DefinitionError or BadInput for columns that the source does not have.
     """
     if label.source.has_facts and not label.is_id:
         raise BadInput(
-            f"source {label.source.name!r} has no event_time, so no label can follow a row",
+            f"source {label.source.name!r} has no event_time, so labels cannot be joined by time",
             "Set event_time= on the source, or match the label by id with --label-id COLUMN.",
         )
     if label.source.before_image:

@@ -23,13 +23,16 @@ FILE_DIGEST_PREFIX = "sha256:"
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The state of a table after one commit.
+    """The state of a table after a commit.
 
-    ``at`` is the time of the commit and ``until`` that of the next one (None for the latest), both
-    in UTC µs. ``kind`` is what the commit did: ``append``, ``replace`` or ``compact``.
-    ``digest`` is the one that it was committed with. A ``replace`` removed ``removed_rows``, and
-    files of ``removed_bytes``, which stay on disk as long as an earlier snapshot needs them.
-    ``repeated_rows`` of the added rows are dead letters that their source's table has too.
+    Attributes:
+        at: The commit time, in UTC µs.
+        kind: The operation: ``append``, ``replace`` or ``compact``.
+        until: The time of the next commit, or None for the latest snapshot.
+        digest: The digest of the committed data.
+        removed_rows: The number of rows that a ``replace`` removed.
+        removed_bytes: The size of replaced files, which remain until older snapshots expire.
+        repeated_rows: The number of added dead letters that are also in the source's table.
     """
 
     id: int
@@ -99,9 +102,9 @@ class History:
         return cls(table, entries, first if past.begun is None else past.begun)
 
     def as_of(self, moment: int) -> int:
-        """The id of the snapshot that was the latest at a time (UTC µs); 0 if there was none yet.
+        """Returns the id of the snapshot that was current at ``moment`` (UTC µs).
 
-        Raises NotFound if that snapshot was removed; the hint names the days that are kept.
+        Returns 0 if the table had no snapshot yet. Raises NotFound if the snapshot has expired.
         """
         if self.begun is None or moment < self.begun:
             return 0
@@ -119,13 +122,13 @@ class History:
 DIGEST = "tondo.digest"
 """The summary key for the digest of the data that a snapshot added."""
 MARK_PREFIX = "tondo.mark."
-"""The prefix of summary keys that are copied into every later snapshot until they are set again."""
+"""The prefix for summary keys that later snapshots inherit until overwritten."""
 AT, KIND = "tondo.at", "tondo.kind"
 """The summary keys for the time of a commit (UTC µs) and for what it did."""
 REMOVED = "tondo.removed"
 """The summary key for the number of rows that a ``replace`` removed."""
 REPEATED = "tondo.repeated"
-"""The summary key for the number of added dead letters whose rows were kept."""
+"""The summary key that counts dead letters also loaded into the source's table."""
 PARTITION, OFFSET = "__partition", "__offset"
 """The hidden columns of a source's table: the position of a streamed event in its log."""
 DEFAULT_BUCKETS = 16
@@ -146,7 +149,7 @@ class TableSpec:
         if not (namespace and table):
             raise BadInput(f"{self.name!r} is not a valid table name", "Use lake.<table>.")
         if (self.bucket_by is None) != (self.buckets == 0):
-            raise BadInput(f"{self.name}: bucket_by and buckets are only valid together", "")
+            raise BadInput(f"{self.name}: bucket_by and buckets must be set together", "")
         for name in (*self.sort_by, *([self.bucket_by] if self.bucket_by else [])):
             if name not in self.schema.names:
                 raise BadInput(
@@ -165,20 +168,20 @@ class TableSpec:
         return names if columns is None else list(columns)
 
     def lacking(self, new: TableSpec) -> pa.Schema:
-        """The columns of ``new`` that are not in the table yet.
+        """Returns the columns in ``new`` that this table is missing.
 
-        Raises Conflict if the table has one of them with another type.
+        Raises Conflict if an existing column has a different type.
         """
         if APPENDED in new.schema.names and APPENDED not in self.schema.names:
             raise Conflict(
-                f"{self.name} does not record when its rows became available",
-                "Set available_at='…' to a column that does, or give the streamed source a new "
-                "table.",
+                f"{self.name} has no built-in availability time column",
+                "Set available_at='…' to an existing timestamp column, or use a new table for the "
+                "streamed source.",
             )
         has_facts = HELD_SINCE in self.schema.names
         if (HELD_SINCE in new.schema.names) != has_facts:
             raise Conflict(
-                f"{self.name} has rows of a source with{'out' * has_facts} event_time=",
+                f"{self.name} was created for a source with{'out' * has_facts} event_time=",
                 "Restore the source's previous definition, or give it a new table.",
             )
         types = {column.name: column.type for column in self.schema}
@@ -191,9 +194,9 @@ class TableSpec:
         return pa.schema([column for column in new.schema if column.name not in types])
 
     def conform(self, rows: pa.Table) -> pa.Table:
-        """The rows with exactly the table's columns, in its order; missing columns are null.
+        """Casts rows to the table's schema, filling missing columns with nulls.
 
-        Raises BadInput for a column that the table does not have, or of another type.
+        Raises BadInput if a column is unknown or cannot be cast.
         """
         for name in rows.column_names:
             if name not in self.schema.names:
@@ -219,9 +222,9 @@ class TableSpec:
 class TableInfo:
     """The current state of a table.
 
-    ``snapshot`` is None as long as the table has none. ``digests`` are those of all files that were
-    ever added, and of other data as long as its snapshot is kept. ``summary`` is the latest
-    snapshot's, with all marks.
+    ``snapshot`` is None before the first commit. ``digests`` identifies every file ever ingested,
+    plus other data in retained snapshots. ``summary`` is the latest snapshot's summary, including
+    inherited keys.
     """
 
     spec: TableSpec
@@ -243,7 +246,7 @@ class TableInfo:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A comparison of a column with a value; rows where it is null do not match.
+    """A filter that compares a column with a value. Nulls never match.
 
     ``operator`` is one of ``== != < <= > >= in``; times are UTC µs.
     """
@@ -264,7 +267,7 @@ class EraseResult:
 
 
 Matcher: TypeAlias = Callable[[pa.Table], Any]
-"""Selects rows: returns an Arrow array of booleans without nulls."""
+"""A row predicate that returns a boolean Arrow array without nulls."""
 OnStep: TypeAlias = Callable[[str], None]
 """Called with the name of each step of a long operation when the step begins."""
 
@@ -273,12 +276,13 @@ ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
 
 
 class Lake(Protocol):
-    """Tables that grow by one atomic snapshot at a time; old snapshots can be read again."""
+    """A collection of tables with atomic commits and snapshot-based time travel."""
 
     def create(self, table: TableSpec) -> None:
-        """Creates the table, or adds the columns that an existing one lacks (null in old rows).
+        """Creates a table, or adds missing columns to an existing table.
 
-        Other columns of the table stay. Raises Conflict for a column of another type.
+        New columns are null in existing rows, and no columns are dropped. Raises Conflict on a type
+        mismatch.
         """
         ...
 
@@ -290,11 +294,11 @@ class Lake(Protocol):
         digest: str = "",
         summary: Mapping[str, str] | None = None,
     ) -> int:
-        """Adds rows as one atomic snapshot and returns its id; readers see all of them or none.
+        """Appends rows atomically and returns the new snapshot id.
 
-        ``digest`` (one, or several separated by spaces) is recorded. Raises Conflict if the table
-        already has a digest, BadInput for columns that do not match the table's, Unavailable if the
-        storage is full or fails. Nothing is added then.
+        ``digest`` contains space-separated digests that identify the data. Raises Conflict if a
+        digest was already committed, BadInput on a schema mismatch, or Unavailable on a storage
+        failure. The table is unchanged after an error.
         """
         ...
 
@@ -306,7 +310,7 @@ class Lake(Protocol):
         snapshot: int | None = None,
         where: Sequence[Condition] = (),
     ) -> pa.Table:
-        """The rows for which every condition holds, as of a snapshot (default: the latest)."""
+        """Returns the rows that match all conditions. Defaults to the latest snapshot."""
         ...
 
     def erase(
@@ -334,12 +338,12 @@ class Lake(Protocol):
         ...
 
     def tables(self) -> list[str]:
-        """The names of all tables, sorted."""
+        """Returns all table names in sorted order."""
         ...
 
 
 def source_table(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSpec:
-    """The table of a source: its columns and the hidden position, bucketed and sorted by key."""
+    """Returns a source's table spec, including the hidden partition and offset columns."""
     from tondo.features.values.dtypes import to_arrow
 
     fields = [pa.field(name, to_arrow(dtype)) for name, dtype in source.columns.items()]
@@ -350,7 +354,7 @@ def source_table(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSpec:
 
 
 def with_table_schema(source: Source, lake: Lake) -> Source:
-    """The source with its table's columns, unless it declares its own."""
+    """Returns the source, using its table's schema if it does not declare one."""
     if source.schema is not None:
         return source
     from tondo.features.values.dtypes import from_arrow
@@ -366,19 +370,19 @@ def unknown_table(name: str, tables: Iterable[str]) -> NotFound:
 
 
 def unknown_snapshot(name: str, snapshot: int) -> NotFound:
-    """The error for a snapshot that never existed or was removed."""
+    """Builds the error for a missing or expired snapshot."""
     return NotFound(
         f"{name} has no snapshot {snapshot}", f"Run `tondo lake history {name}` to list them."
     )
 
 
 def digests_of(summary: Mapping[str, str]) -> list[str]:
-    """The digests of the data that a snapshot added."""
+    """Returns the data digests recorded in a snapshot summary."""
     return summary.get(DIGEST, "").split()
 
 
 def check_digest_is_new(name: str, digests: Collection[str], digest: str) -> None:
-    """Raises Conflict for data that the table already has."""
+    """Raises Conflict if ``digest`` was already committed to the table."""
     for part in digest.split():
         if part in digests:
             raise Conflict(f"{name} already has this data ({part})", "Use --again to add it again.")
@@ -405,7 +409,7 @@ _OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
 
 
 def filter_rows(table: pa.Table, where: Sequence[Condition]) -> pa.Table:
-    """The rows for which every condition is true; null counts as false."""
+    """Returns the rows that match all conditions. Nulls never match."""
     for condition in where:
         table = table.filter(expression(condition, table.schema.field(condition.column).type))
     return table

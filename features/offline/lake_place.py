@@ -34,12 +34,12 @@ class LakeLocation:
 
     @property
     def tables(self) -> str:
-        """The location of the folder with the tables."""
+        """The root URL under which tables are stored."""
         return self.storage.rstrip("/") or f"file://{self.folder}"
 
 
 def previous_locations(lake: LakeLocation) -> set[str]:
-    """The locations that the tables had before they were moved, from the SQLite catalog."""
+    """Reads a moved lake's old root locations from its SQLite catalog."""
     if lake.database or not (lake.folder / CATALOG).exists():
         return set()
     with closing(sqlite3.connect(lake.folder / CATALOG, timeout=30)) as catalog:
@@ -53,7 +53,7 @@ def previous_locations(lake: LakeLocation) -> set[str]:
 
 
 def previous_locations_in(lake: LakeLocation, recorded: Iterable[str]) -> set[str]:
-    """The former locations of tables whose recorded metadata files are not where the lake is."""
+    """Extracts a moved lake's old root locations from metadata paths."""
     return {former for location in recorded if (former := previous_location(lake, location))}
 
 
@@ -65,9 +65,9 @@ def previous_location(lake: LakeLocation, recorded: str) -> str | None:
     """
     if recorded.startswith(f"{lake.tables}/"):
         return None
-    former, *table = recorded.rsplit("/", 4)[:3]
+    old_root, *table = recorded.rsplit("/", 4)[:3]
     is_present = _exists("/".join([lake.tables, *table]))
-    return former if is_present and not _is_same_folder(former, lake.tables) else None
+    return old_root if is_present and not _is_same_folder(old_root, lake.tables) else None
 
 
 def _exists(folder: str) -> bool:

@@ -55,18 +55,18 @@ def added_rows(
 
 
 def review(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
-    """Remarks on the rows of a load that are late, lack a key, or contradict each other."""
+    """Yields warnings about late rows, missing keys and conflicting rows in a load."""
     yield from late_remarks(read, source)
     for keys in dict.fromkeys(view.entity.keys for view in views):
         if {*keys} <= source.columns.keys():
             count = sum(int((~non_null_mask(rows, keys)).sum()) for rows in read(keys))
             if count:
-                yield f"features do not count {rows_text(count)} without {' or '.join(keys)}"
+                yield f"features ignore {rows_text(count)} without {' or '.join(keys)}"
     yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
-        timely = partial(read_in_time, read, source)
+        read_on_time = partial(read_in_time, read, source)
         yield from conflict_remark(
-            find_conflicts(timely, source, source.id_columns),
+            find_conflicts(read_on_time, source, source.id_columns),
             source.id_columns,
             "the first to become available counts, and ties go to the row with the smallest "
             "values. To choose another, load the corrected rows with --replace",
@@ -80,29 +80,33 @@ def key_remarks(
 ) -> Iterator[str]:
     """Reports suspiciously formatted string keys and ids."""
     keys = dict.fromkeys([*source.id_columns, *(key for v in views for key in v.entity.keys)])
-    if texts := [name for name in keys if source.columns.get(name) == "str"]:
-        yield from key_spelling_remarks((rows.select(texts) for rows in read(texts)), where)
+    if string_columns := [name for name in keys if source.columns.get(name) == "str"]:
+        yield from key_spelling_remarks(
+            (rows.select(string_columns) for rows in read(string_columns)), where
+        )
 
 
 def late_remarks(read: LoadReader, source: Source) -> Iterator[str]:
-    """A remark on the rows that the source's ``lateness`` excludes."""
+    """Warns about rows that exceed the source's ``lateness`` limit."""
     if source.lateness is None or source.event_time == source.available_at:
         return
     pieces = read([source.event_time, source.available_at])
     if count := sum(int(late(rows, source).sum()) for rows in pieces):
         yield (
             f"{rows_text(count)} became known more than {duration(source.lateness)} after "
-            f"{source.event_time} (lateness=), so features do not count them"
+            f"{source.event_time} (lateness=), so features ignore them"
         )
 
 
 def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[str]:
-    """A remark if first() or last() of several columns have to choose between simultaneous rows.
+    """Warns if tied timestamps make first() or last() ambiguous across columns.
 
-    Each then takes its own extreme value, so that together they may describe no single row.
+    Each feature breaks ties by its own value, so the results may come from different rows.
     """
-    ends = (each for each in view.aggregations.values() if each.kind in ("first", "last"))
-    columns = {name for each in ends if not each.k and not each.group for name in each.columns()}
+    aggregations = (each for each in view.aggregations.values() if each.kind in ("first", "last"))
+    columns = {
+        name for each in aggregations if not each.k and not each.group for name in each.columns()
+    }
     order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
     names = [*dict.fromkeys((*view.entity.keys, *order))]
     compared = [name for name in source.given_columns if name in columns and name not in names]
@@ -113,19 +117,18 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
     def read_valid(columns: Sequence[str]) -> Iterator[pa.Table]:
         return (valid_events(rows, source) for rows in read([*dict.fromkeys([*columns, *extra])]))
 
-    tied = find_conflicts(read_valid, source, names, compared)
-    if len(tied.columns) > 1:
+    conflicts = find_conflicts(read_valid, source, names, compared)
+    if len(conflicts.columns) > 1:
         yield (
             f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
-            f"{', '.join(tied.columns[:_MAX_COLUMNS_SHOWN])}, so first() and last() in "
+            f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so first() and last() in "
             f"{view.name} may take "
-            "their values from different rows. Name a column that orders them: sequence= in the "
-            "source"
+            "their values from different rows. To break ties, set sequence= in the source"
         )
 
 
 def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
-    """Remarks on keys for which one load of facts has different rows."""
+    """Warns about keys with conflicting rows in a single load of facts."""
     for names in dict.fromkeys(filter(None, map(fact_id, views))):
         if {*names} <= source.columns.keys():
             yield from conflict_remark(
@@ -192,7 +195,7 @@ def find_conflicts(
 
 
 def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numbers:
-    """A 64-bit digest of these columns for each row."""
+    """Returns a 64-bit hash per row, computed over the given columns."""
     return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 

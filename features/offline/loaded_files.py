@@ -21,13 +21,13 @@ from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.reading.format import Format
 
 _SUPERSEDED = f"{MARK_PREFIX}superseded"
-"""The summary key for the files that a table had before all its rows were replaced."""
+"""The summary key that lists the files superseded by ``--replace all``."""
 _PREFIX = slice(len(FILE_DIGEST_PREFIX), len(FILE_DIGEST_PREFIX) + 16)
 """The part of a digest stored under ``_SUPERSEDED``. Every later snapshot repeats it."""
 _FORMATS = f"{MARK_PREFIX}formats"
-"""The summary key for digests of the reading options that the stored rows were loaded with."""
+"""The summary key that lists hashes of the read options used by past loads."""
 _UNFILLED = f"{MARK_PREFIX}unfilled"
-"""The summary key for the table's columns that the source of some load did not have."""
+"""The summary key that lists columns missing from the source during a past load."""
 _REVERT_REMARK = "these files were loaded before, and their values now replace those of later loads"
 
 
@@ -80,11 +80,11 @@ def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: boo
     if not is_intact and source.has_facts:
         yield (
             "skipped files whose content was loaded before, but later loads may have changed their "
-            "values. To go back to such a file, load it with --again"
+            "values. To restore a file's values, load it with --again"
         )
     elif not is_intact:
         yield (
-            "skipped files that were loaded before, but rows have been replaced since. To go back "
+            "skipped files that were loaded before, but rows have been replaced since. To revert "
             "to these files, repeat the command with --replace all, or with the range of their rows"
         )
     if {*table.summary.get(_FORMATS, "").split()} - {_format_digest(format)}:
@@ -97,7 +97,7 @@ def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: boo
 
 
 def marks_for_append(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
-    """The summary entries for a load that adds to a table."""
+    """Returns the snapshot summary entries for an append."""
     formats = {*table.summary.get(_FORMATS, "").split(), _format_digest(format)}
     unfilled = {*unfilled_columns(table), *undeclared_columns(table, source)}
     return {_FORMATS: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled)}
@@ -120,7 +120,7 @@ def undeclared_columns(table: TableInfo, source: Source) -> list[str]:
 
 
 def unfilled_columns(table: TableInfo) -> list[str]:
-    """The columns that some load left null because its source did not have them."""
+    """Returns the columns that a load left null because its source did not declare them."""
     return list(json.loads(table.summary.get(_UNFILLED, "[]")))
 
 
@@ -139,6 +139,6 @@ def file_digests(digests: Iterable[str]) -> frozenset[str]:
 
 
 def current_digests(table: TableInfo) -> frozenset[str]:
-    """The digests of the files that were loaded since all rows were last replaced."""
+    """Returns the digests of files loaded since the last full replacement."""
     superseded = set(table.summary.get(_SUPERSEDED, "").split())
     return frozenset(d for d in file_digests(table.digests) if d[_PREFIX] not in superseded)

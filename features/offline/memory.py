@@ -84,7 +84,7 @@ class _Table:
 
 
 class MemoryLake:
-    """A lake that keeps every snapshot as an Arrow table, until the process ends."""
+    """An in-memory lake that stores each snapshot as an Arrow table."""
 
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
@@ -94,7 +94,7 @@ class MemoryLake:
         self._lock = threading.Lock()
 
     def create(self, table: TableSpec) -> None:
-        """Creates a table or adds the columns that it lacks; raises Conflict for another type."""
+        """Creates a table or adds missing columns. Raises Conflict on a type mismatch."""
         with self._lock:
             current = self._tables.setdefault(table.name, _Table(table))
             if fields := list(current.spec.lacking(table)):
@@ -135,7 +135,7 @@ class MemoryLake:
         snapshot: int | None = None,
         where: Sequence[Condition] = (),
     ) -> pa.Table:
-        """The rows for which every condition holds, as of a snapshot."""
+        """Returns the rows that match all conditions. Defaults to the latest snapshot."""
         table = self._table(name)
         check_operators(where)
         names = table.spec.checked(columns)
@@ -178,7 +178,7 @@ class MemoryLake:
         return {name: str(hash(self.history(name))) for name in self.tables()}
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
-        """The table's loads, from its whole history."""
+        """Computes a table's footprint from its full history, ignoring ``known``."""
         footprint = Footprint(version=self.versions().get(name, ""))
         return footprint.extended(self.history(name), self.describe(name).summary)
 
@@ -210,15 +210,17 @@ class MemoryLake:
         table = self._table(name)
         rows = table.conform(data)
         with self._lock:
-            rest = exclude_rows(table.rows(), where)
-            removed = table.rows().num_rows - rest.num_rows
+            remaining = exclude_rows(table.rows(), where)
+            removed = table.rows().num_rows - remaining.num_rows
             if not (removed or any(part.num_rows for part in rows)):
                 return ReplaceResult(None, 0)
-            marked = {**(summary or {}), KIND: "replace"}
-            return ReplaceResult(self._commit(table, [rest, *rows], digest, marked), removed)
+            properties = {**(summary or {}), KIND: "replace"}
+            return ReplaceResult(
+                self._commit(table, [remaining, *rows], digest, properties), removed
+            )
 
     def spans(self, name: str, column: str) -> list[ColumnSpan]:
-        """One span of all rows, if there are any."""
+        """Returns a column's value range as a single span, or no spans for an empty table."""
         values = self.scan(name, columns=[column]).column(column).cast(pa.int64())
         ends = pc.min_max(values).as_py()
         return [ColumnSpan(len(values), ends["min"], ends["max"])] if len(values) else []

@@ -12,8 +12,8 @@ import pyarrow as pa
 class NullCounts:
     """A table's row count and per-column null counts.
 
-    ``empty`` counts those in files that have no value at all in the column, and ``absent`` those in
-    files that were written without it. Each count includes the next.
+    ``nulls`` counts all nulls. ``empty`` counts only nulls in files where the column is entirely
+    null or missing. ``absent`` counts only nulls in files where the column is missing.
     """
 
     rows: int = 0
@@ -22,10 +22,10 @@ class NullCounts:
     absent: Counter[str] = field(default_factory=Counter)
 
     def add_absent(self, column: str, rows: int) -> None:
-        """Counts the rows of a file that does not have a column."""
+        """Records ``rows`` nulls for a column that is missing from a file."""
         for counts in (self.nulls, self.empty, self.absent):
             counts[column] += rows
 
     def add_nulls(self, rows: pa.Table) -> None:
-        """Counts the nulls in rows that had to be read."""
+        """Adds a batch's per-column null counts."""
         self.nulls.update({name: rows[name].null_count for name in rows.column_names})

@@ -24,7 +24,7 @@ from tondo.features.reading.table import TypedRows, open_file
 from tondo.features.values.dtypes import DType
 
 RequiredColumns = Mapping[str, DType | None]
-"""The columns that features read, with their types where definitions determine them."""
+"""Maps each column used by features to its required type, or None if unspecified."""
 _SAFE_CASTS = frozenset(
     {("text", "str"), ("bool", "bool"), ("int", "int"), ("float", "float"), ("time", "time")}
 )
@@ -57,13 +57,13 @@ class _InferredColumns:
             self.left_out[name] = reason
 
     def _type_of(self, name: str, arrow: pa.DataType) -> tuple[DType | None, str]:
-        """The type for a column, or None and the reason."""
+        """Infers a column's type. Returns (type, "") or, on failure, (None, reason)."""
         if (declared := self.needed.get(name)) is not None:
             return declared, ""
         if name.startswith("__"):
             return None, "names that begin with __ are reserved"
         if is_local(arrow) and self.format.zone is None and name not in self.needed:
-            return None, "its times have no zone (set one with --times)"
+            return None, "its timestamps have no time zone (set one with --times)"
         return natural_type(arrow)
 
     def leave_out(self, error: BadColumn) -> None:
@@ -105,7 +105,7 @@ def with_open_schema(
     if not columns.types:
         raise DefinitionError(
             f"source {source.name!r} declares no schema, and {files[0].name} has no types",
-            f"Run `tondo features preview {files[0].path}`, which suggests one.",
+            f"Run `tondo features preview {files[0].path}`, which suggests a schema.",
         )
     for name in needed:
         if name in columns.left_out:

@@ -23,9 +23,9 @@ from tondo.features.system.storage import open_storage
 
 
 def check_output(path: Path, schema: pa.Schema | None = None) -> None:
-    """Raises BadInput for a path that cannot be written; call it before the work begins.
+    """Validates an output path before any work starts. Raises BadInput if it is invalid.
 
-    ``schema`` has columns that are known already.
+    If ``schema`` is given, also rejects nested columns for CSV output.
     """
     if path.suffix.lower() not in SUFFIXES:
         raise BadInput(
@@ -58,17 +58,18 @@ def check_writable(path: Path) -> None:
 
 
 def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
-    """Writes tables to one file, which appears when it is complete; returns the number of rows.
+    """Writes tables to a single file atomically and returns the row count.
 
-    The columns are those of the first table. The same tables give the same bytes. Raises BadInput
-    if there are no columns or CSV cannot hold them, Unavailable if the disk fails.
+    The output is deterministic and uses the first table's schema. Raises BadInput for an empty or
+    unsupported schema, or Unavailable on an I/O error.
     """
     check_output(path)
     rest = map(_for_csv, tables) if path.suffix.lower() == ".csv" else iter(tables)
     first = next(rest, None)
     if first is None or not first.num_columns:
         raise BadInput(
-            f"there are no columns to write to {path.name}", "Check that the input is not empty."
+            f"cannot write {path.name}: the data has no columns",
+            "Check that the input is not empty.",
         )
     check_output(path, first.schema)
     if path.suffix.lower() == ".parquet":
@@ -88,14 +89,12 @@ def _check_parquet(schema: pa.Schema) -> None:
             try:
                 pq.ParquetWriter(pa.BufferOutputStream(), pa.schema([field])).close()
             except pa.ArrowNotImplementedError:
-                what = (
-                    f"Parquet cannot hold the values of {field.name!r}, whose type is {field.type}"
-                )
+                what = f"column {field.name!r} has type {field.type}, which Parquet cannot store"
                 raise BadInput(what, "Remove that column from the rows.") from None
 
 
 def _for_csv(table: pa.Table) -> pa.Table:
-    """The table with UUIDs and durations as text. Raises BadInput for what CSV cannot hold."""
+    """Converts UUIDs and durations to strings. Raises BadInput for unsupported types."""
     for index, field in enumerate(table.schema):
         is_duration = pa.types.is_interval(field.type) or pa.types.is_duration(field.type)
         if pa.types.is_primitive(field.type) and not is_duration:
@@ -137,7 +136,7 @@ def replacing(path: Path) -> Iterator[Path]:
 
 @contextmanager
 def scratch_beside(out: Path) -> Iterator[Path]:
-    """A temporary folder beside ``out``. Raises Unavailable if the disk fails."""
+    """Creates a temporary folder next to ``out``. Raises Unavailable if using it fails."""
     parent, prefix = out.absolute().parent, f".{out.name}."
     try:
         scratch = TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)

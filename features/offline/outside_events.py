@@ -82,7 +82,7 @@ def write_copy(work: ExternalCopyTask) -> EventFiles:
 
 
 def write_files(pieces: Iterable[pa.Table], location: str) -> EventFiles:
-    """Writes rows as Parquet files into a folder; memory holds a piece at a time."""
+    """Streams batches into Parquet files under ``location``."""
     storage, folder = file_system(location)
     storage.create_dir(folder)
     files, writer = list[EventFile](), None
@@ -112,13 +112,13 @@ def span_of(
     spine: pa.Table | str | Path, plan: ServicePlan, time_column: str, lag: int = 0
 ) -> TimeSpan | None:
     """Returns the range of a spine's query times minus ``lag`` µs, or None if it has none."""
-    first, last = [], []
+    minimums, maximums = [], []
     for part in spine_parts(spine, plan, time_column):
-        ends = pc.min_max(spine_column(part, time_column, "time").cast(pa.int64())).as_py()
-        if ends["min"] is not None:
-            first.append(ends["min"])
-            last.append(ends["max"])
-    return (min(first) - lag, max(last) - lag) if first else None
+        bounds = pc.min_max(spine_column(part, time_column, "time").cast(pa.int64())).as_py()
+        if bounds["min"] is not None:
+            minimums.append(bounds["min"])
+            maximums.append(bounds["max"])
+    return (min(minimums) - lag, max(maximums) - lag) if minimums else None
 
 
 def conditions_for(
@@ -133,14 +133,14 @@ def conditions_for(
     source, operator = views[0].view.source, "<=" if inclusive else "<"
     if span is None:
         return [Condition(source.event_time, "in", [])]
-    first, last = span
-    available = Condition(source.available_at, operator, last)
+    start, end = span
+    available = Condition(source.available_at, operator, end)
     if source.event_id is not None:
         return [available]
-    conditions = [available, Condition(source.event_time, operator, last)]
+    conditions = [available, Condition(source.event_time, operator, end)]
     windows = [(part.window, view) for view in views for part in view.aggregations.values()]
     starts = [
-        window_start(first, window, hop_of(window, view.view.hop))
+        window_start(start, window, hop_of(window, view.view.hop))
         for window, view in windows
         if window is not None
     ]

@@ -99,7 +99,7 @@ def check_no_revived_duplicates(
     has_outside_id: Callable[[pa.Table], Mask],
     new: Sequence[pa.Table],
 ) -> None:
-    """Raises BadInput if a duplicate outside the range would count in place of a removed row.
+    """Raises BadInput if removing a row would activate its duplicate outside the range.
 
     ``where`` selects the range ``span``. ``has_outside_id`` tests for ids that are also stored
     outside it, and ``new`` are the new rows with such ids.
@@ -136,15 +136,15 @@ def check_no_revived_duplicates(
     if revived.num_rows:
         days = _format_days(rows_by_day([revived[source.event_time]]))
         raise BadInput(
-            f"replacing would make duplicates on {days} count: they have the same "
+            f"replacing would activate duplicates on {days}: they have the same "
             f"{', '.join(source.id_columns)} as rows that would be removed ({revived.num_rows:,})",
             "Nothing was changed. Replace a range that includes those days, with the rows that "
-            "should count.",
+            "you want to keep.",
         )
 
 
 def row_loss_remarks(table: str, old: Counter[int], new: Counter[int]) -> Iterator[str]:
-    """Remarks on the days that have no rows, or fewer, after a replacement."""
+    """Warns about days that lost some or all of their rows in a replacement."""
     if emptied := old.keys() - new.keys():
         yield (
             f"{table} is now empty for {_format_days(emptied)}: the files have no rows in "

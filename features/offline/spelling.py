@@ -14,10 +14,10 @@ MATCHERS = {
     "starts_with": pc.starts_with,
     "ends_with": pc.ends_with,
 }
-"""Arrow's function for each way to compare values with a constant."""
+"""Maps comparison operators to Arrow compute functions."""
 _MAX_CATEGORIES = 1_000
 _MIN_SIMILARITY = 0.85
-"""One wrong letter in seven, or one missing letter in four."""
+"""The typo threshold. Allows one wrong letter in seven or one missing letter in four."""
 
 
 def similar_value(op: str, text: str, values: pa.Array) -> str | None:

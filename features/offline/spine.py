@@ -1,4 +1,4 @@
-"""The left side of a join: the rows of a file or a table, in parts of equal size."""
+"""Reads a spine, the left side of a point-in-time join, in fixed-size batches."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ are never converted to each other: a key such as 007 would silently match nothin
 
 
 def spine_types(plan: ServicePlan, time_column: str) -> dict[str, DType]:
-    """The columns that a spine needs. Raises BadInput if the time column has another purpose."""
+    """Returns the required spine column types. Raises BadInput on a time column conflict."""
     types = {**plan.key_columns, **plan.request_columns}
     if types.setdefault(time_column, "time") != "time":
         raise BadInput(
@@ -51,7 +51,7 @@ def spine_parts(
     format: Format | None = None,
     remarks: Remarks | None = None,
 ) -> Iterator[pa.Table]:
-    """The spine's rows in order, in parts of ``PART_ROWS``, with all columns.
+    """Yields the spine in order, in batches of up to ``PART_ROWS`` rows.
 
     Columns that the plan reads are converted to its types where that is unambiguous. Others keep
     their types, which are inferred for text files. ``remarks`` collects decisions about values.

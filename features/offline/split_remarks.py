@@ -39,7 +39,7 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
     if unassigned:
         remark = f"The splits omit {unassigned:,} of {rows_text(training_set.rows)}."
         if 0 < (parts := sum(split.end - split.first for split in by_entity)) < PARTS:
-            remark += f" Shares are percentages, and these add up to {parts / PARTS:.1%}."
+            remark += f" Split sizes are percentages, and these add up to {parts / PARTS:.1%}."
         yield remark
     if partial := [view.key_columns for view in plan.views if set(view.key_columns) < set(keys)]:
         yield (

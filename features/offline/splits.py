@@ -1,4 +1,4 @@
-"""Splits of a training set: by time, or by entity so that no entity is in two of them."""
+"""Splits a training set by time range or into disjoint groups of entities."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ PARTS = 1_000
 
 @dataclass(frozen=True, slots=True)
 class EntitySplit:
-    """The rows whose ``columns``, hashed, fall into parts ``[first, end)`` of 1,000.
+    """Selects rows whose key ``columns`` hash to buckets ``[first, end)`` out of 1,000.
 
-    Another ``seed`` puts the entities into other parts.
+    Changing ``seed`` reassigns entities to buckets.
     """
 
     columns: tuple[str, ...]
@@ -39,7 +39,7 @@ class EntitySplit:
 
 
 Split = tuple[int | None, int | None] | EntitySplit
-"""A range of the time column (start and excluded end in UTC µs, None is open), or entities."""
+"""An ``EntitySplit``, or a time range [start, end) in UTC µs where None is unbounded."""
 
 
 def entity_splits(
@@ -48,11 +48,11 @@ def entity_splits(
     """Builds adjacent splits from sizes in thousandths. Raises BadInput above 100%."""
     if (total := sum(shares.values())) > PARTS:
         raise BadInput(
-            f"the shares add up to {total / 10:g}%, which exceeds 100%",
-            "Use shares that add up to at most 100%.",
+            f"the split sizes add up to {total / 10:g}%, which exceeds 100%",
+            "Reduce the sizes so that they add up to at most 100%.",
         )
     if small := [name for name, size in shares.items() if size < 1]:
-        raise BadInput(f"the share of split {small[0]!r} is less than 0.1%", "Use a larger share.")
+        raise BadInput(f"the size of split {small[0]!r} is less than 0.1%", "Use at least 0.1%.")
     splits, start = {}, 0
     for name, size in shares.items():
         splits[name] = EntitySplit(columns, start, start + size, seed)
@@ -61,12 +61,12 @@ def entity_splits(
 
 
 def select_split(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
-    """The rows of a split, in their order; rows without a key or a time belong to none."""
+    """Returns a split's rows in order, excluding rows with a null in a split column."""
     return rows.filter(pa.array(is_in_split(rows, time_column, split)))
 
 
 def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[np.bool_]:
-    """Whether each row belongs to a split."""
+    """Returns a boolean mask of the rows in a split."""
     if isinstance(split, EntitySplit):
         keys = _hashable(rows.select(split.columns))
         has_key = np.ones(rows.num_rows, dtype=bool)
@@ -118,7 +118,7 @@ def _hashable(keys: pa.Table) -> pa.Table:
 
 
 def split_data(split: Split) -> Any:
-    """The split as JSON data."""
+    """Converts a split to JSON-serializable data."""
     if isinstance(split, EntitySplit):
         data = {"columns": list(split.columns), "first": split.first, "end": split.end}
         return data | ({"seed": split.seed} if split.seed else {})

@@ -1,4 +1,4 @@
-"""The point-in-time join for any size: three stages of tasks that exchange files.
+"""An out-of-core point-in-time join that runs in three stages connected by files.
 
 1. *exchange*: Every part of the spine and every chunk of a source's files is split once into
    buckets by entity key. Of the spine, only keys, times and row numbers are exchanged. The files of
@@ -61,7 +61,7 @@ Result = TypeVar("Result")
 
 
 class Runner(Protocol):
-    """Runs one stage: calls a function with every piece of work."""
+    """Executes a join stage by mapping a function over its work items."""
 
     def __call__(
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
@@ -124,7 +124,7 @@ def run_sequentially(
 
 
 def bucket_count(rows: int, workers: int) -> int:
-    """The number of buckets that gives tasks about ``TASK_ROWS`` each and keeps all workers busy.
+    """Chooses a bucket count that uses all workers and targets ``TASK_ROWS`` per task.
 
     It is a power of two, so that it divides the number of buckets of a table.
     """
@@ -133,7 +133,7 @@ def bucket_count(rows: int, workers: int) -> int:
 
 
 def split_spine(job: JoinJob, part: int) -> list[list[int]]:
-    """Splits a part's keys, times and row numbers by each key; returns rows by view and bucket."""
+    """Partitions a spine part by entity key. Returns row counts per view and bucket."""
     spine = read_partition([job.spine], part)
     counts: dict[tuple[str, ...], list[int]] = {}
     for view in job.plan.views:
@@ -147,7 +147,7 @@ def split_spine(job: JoinJob, part: int) -> list[list[int]]:
 
 
 def split_events(job: JoinJob, work: EventChunk) -> list[int]:
-    """Splits some files of a source by the key of an entity; returns the rows per bucket."""
+    """Partitions a chunk of events by entity key. Returns the row count per bucket."""
     events = read_files(work.files, work.view.view.source, work.columns, work.repeated)
     bucket_ids = bucket_of(events.select(work.view.view.entity.keys), job.buckets)
     path = job.events_of_chunk(work.view, work.chunk)
@@ -174,7 +174,7 @@ def join_bucket(work: BucketRange) -> BadValues:
 
 
 def finish_part(job: JoinJob, ranges: Sequence[Sequence[BucketRange]], part: int) -> BadValues:
-    """Joins the features of all views to a part's rows and adds those of request views.
+    """Assembles a spine part's stored features and computes its request features.
 
     ``ranges`` are the tasks of stage 2, by view. Returns the bad values of the request views.
     """
@@ -189,7 +189,7 @@ def finish_part(job: JoinJob, ranges: Sequence[Sequence[BucketRange]], part: int
 
 
 def _read_features(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
-    """The features that the tasks of a view computed for a part's rows, bucket by bucket."""
+    """Collects a view's computed features for one spine part from all buckets."""
     buckets: list[pa.Table] = []
     ranges = [work for work in ranges if part in work.parts]
     for _, tasks in itertools.groupby(ranges, key=lambda work: work.bucket):
@@ -215,14 +215,14 @@ def _merge_columns(tables: Sequence[pa.Table]) -> pa.Table:
 
 
 def _sort_by_row(rows: pa.Table) -> pa.Table:
-    """The rows in the order of the spine."""
+    """Restores the spine's original row order."""
     return rows.take(pa.array(np.argsort(rows.column(ROW).to_numpy(), kind="stable")))
 
 
 def _find_duplicate_rows(
     job: JoinJob, sources: Mapping[str, EventFiles], run: Runner
 ) -> dict[str, tuple[str, ...]]:
-    """For each source, the files with the numbers of rows that repeat an event id."""
+    """Finds duplicate events. Returns the files listing their row numbers, by source."""
     chunks, buckets = list[IdChunk](), list[IdBucket]()
     declared = {view.view.source.name: view.view.source for view in job.plan.views}
     for name, source in declared.items():
@@ -244,7 +244,7 @@ def _find_duplicate_rows(
 
 
 def _without_ids(plan: ServicePlan) -> ServicePlan:
-    """The plan without event ids, which tasks need not read once repeated events are known."""
+    """Removes event ids from a plan, since they are not needed after deduplication."""
     views = tuple(
         replace(view, view=replace(view.view, source=replace(view.view.source, event_id=None)))
         for view in plan.views
@@ -255,7 +255,7 @@ def _without_ids(plan: ServicePlan) -> ServicePlan:
 def _event_chunks(
     job: JoinJob, sources: Mapping[str, EventFiles], repeated: Mapping[str, tuple[str, ...]]
 ) -> Iterator[EventChunk]:
-    """The files that must be split, once for each source and entity key."""
+    """Yields partitioning tasks for each source not already bucketed by entity key."""
     sides: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
     for view in job.plan.views:
         if not sources[view.view.source.name].is_bucketed_for(view, job.buckets):
@@ -270,17 +270,17 @@ def _ranges(
     job: JoinJob,
     index: int,
     counts: Sequence[list[list[int]]],
-    side: EventFiles,
+    event_files: EventFiles,
     repeated: Mapping[str, tuple[str, ...]],
     exchanged: Sequence[tuple[EventChunk, list[int]]],
 ) -> Iterator[BucketRange]:
     view = job.plan.views[index]
-    bucketed = side.is_bucketed_for(view, job.buckets)
+    bucketed = event_files.is_bucketed_for(view, job.buckets)
     chunks = [(c, rows) for c, rows in exchanged if event_side(c.view) == event_side(view)]
     paths = tuple(job.events_of_chunk(view, chunk.chunk) for chunk, _ in chunks)
     duplicate_files = repeated.get(view.view.source.name, ())
     for bucket in range(job.buckets):
-        files = side.of_bucket(bucket, job.buckets) if bucketed else ()
+        files = event_files.of_bucket(bucket, job.buckets) if bucketed else ()
         events = sum(file.rows for file in files) + sum(rows[bucket] for _, rows in chunks)
         for parts in row_ranges([count[index][bucket] for count in counts], TASK_ROWS):
             yield BucketRange(job, index, bucket, parts, events, files, duplicate_files, paths)

@@ -1,10 +1,9 @@
-"""Statistics of a view's features: missing and distinct values, quantiles, a histogram.
+"""Computes feature statistics: null and distinct counts, quantiles and histograms.
 
-They are computed for a sample of the view's events. Each event contributes the values that a
-request for its entity would have got right after the event became known; before it, a table with
-one row for each entity would have no values at all. Features that change with time, such as the
-hours since the last order, would always be 0 right after an event, so they are evaluated right
-before it, if they have a value then. Memory holds the sample and one data file at a time.
+Features are evaluated just after each sampled event becomes available. Evaluating earlier would
+give only nulls for tables with one row per entity. Time-dependent features, such as hours since the
+last order, would always be 0 at that point, so they use the value just before the event if there is
+one. Only the sample and one batch are in memory at a time.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ _AT, _KNOWN_AT, _DRAW = "__at", "__known", "__draw"
 _NUMBERS = ("float", "int", "time")
 
 TimeBounds = tuple[int | None, int | None]
-"""Start and excluded end of a range of event times, UTC µs; None is open."""
+"""An event time range [start, end) in UTC µs, where None is unbounded."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +68,7 @@ class FeatureStatistics:
 
 @dataclass(frozen=True, slots=True)
 class ViewStatistics:
-    """The statistics of all features of a view, and the table and snapshot that they are from.
+    """Statistics for a view's features, computed from one table snapshot.
 
     ``at`` is when they were computed, ``start`` and ``until`` are the first and last event time of
     the sample; all are UTC µs.
@@ -95,7 +94,7 @@ def view_statistics(
     rows: int = SAMPLE_ROWS,
     seed: int = 0,
 ) -> ViewStatistics:
-    """The statistics of a plan's only view; the same seed and lake give the same sample.
+    """Computes statistics for a single-view plan. Sampling is deterministic per seed.
 
     Raises NotFound for a missing table, BadInput for a plan of several views.
     """
@@ -127,23 +126,23 @@ def view_statistics(
 def _values(
     plan: ServicePlan, lake: Lake, sample: pa.Table, snapshots: Mapping[str, int], folder: Path
 ) -> Iterator[tuple[OutputFeature, pa.ChunkedArray]]:
-    """The values of each feature, one feature at a time."""
+    """Yields each output feature with its values for the sampled events."""
     (view,) = plan.views
     after, before = folder / "after.parquet", folder / "before.parquet"
     join_local(
         plan, lake, sample, after, time_column=_KNOWN_AT, inclusive=True, snapshots=snapshots
     )
-    changing = tuple(
+    time_dependent = tuple(
         name for name in view.features if name in time_dependent_features(view.derived)
     )
-    if changing:
-        subset = ViewPlan.of(view.role, view.view, view.key_columns, changing)
-        outputs = tuple(output for output in plan.outputs if output.feature in changing)
+    if time_dependent:
+        subset = ViewPlan.of(view.role, view.view, view.key_columns, time_dependent)
+        outputs = tuple(output for output in plan.outputs if output.feature in time_dependent)
         earlier = replace(plan, views=(subset,), outputs=outputs)
         join_local(earlier, lake, sample, before, time_column=_KNOWN_AT, snapshots=snapshots)
     for output in plan.outputs:
         column = pq.read_table(after, columns=[output.column]).column(0)
-        if output.feature in changing:
+        if output.feature in time_dependent:
             column = pc.coalesce(pq.read_table(before, columns=[output.column]).column(0), column)
         yield output, column
 
@@ -184,7 +183,7 @@ def sample_events(
 def _pieces(
     view: FeatureView, lake: Lake, snapshot: int, between: TimeBounds
 ) -> Iterator[pa.Table]:
-    """The events of a range, in pieces."""
+    """Reads event keys and timestamps for a time range in batches."""
     source, (start, end) = view.source, between
     images = [source.before_image] if source.before_image else []
     times = [source.event_time, source.available_at]
@@ -195,20 +194,20 @@ def _pieces(
 
 
 def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
-    """The statistics of one column of values."""
-    dtype, present = from_arrow(values.type), values.drop_null()
+    """Computes summary statistics for a feature's values."""
+    dtype, non_null = from_arrow(values.type), values.drop_null()
     if dtype in _NUMBERS:
-        details = _numeric_statistics(present)
+        details = _numeric_statistics(non_null)
     elif dtype in ("str", "bool"):
-        counted = pc.value_counts(present.combine_chunks())
-        pairs = [(pair["values"], pair["counts"]) for pair in counted.to_pylist()]
+        value_counts = pc.value_counts(non_null.combine_chunks())
+        pairs = [(pair["values"], pair["counts"]) for pair in value_counts.to_pylist()]
         pairs.sort(key=lambda pair: (-pair[1], pair[0]))
         details = {"distinct": len(pairs), "frequent": pairs[:MAX_FREQUENT_VALUES]}
     else:
-        lengths = np.diff(present.combine_chunks().offsets)
+        lengths = np.diff(non_null.combine_chunks().offsets)
         items = (int(lengths.min()), int(lengths.max())) if lengths.size else None
         details = {"items": items}
-    missing = len(values) - len(present)
+    missing = len(values) - len(non_null)
     return FeatureStatistics(feature, dtype, rows=len(values), missing=missing, **details)
 
 

@@ -1,6 +1,7 @@
-"""Finds stored rows that lack columns or contradict each other, which no load could have noticed.
+"""Checks stored data for missing columns and conflicting rows.
 
-They arise in tables outside the lake, and when a source's definition changes after its rows.
+Ingestion cannot catch these problems if the table is external or the source definition changed
+after loading.
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ def stored_remarks(
     """Checks the views' source rows at ``snapshots``, which default to the latest."""
     by_source: dict[str, list[FeatureView]] = {}
     for view in views:
-        for each in (view, *(joined.view for joined in view.source.joined_views)):
-            readers = by_source.setdefault(each.source.name, [])
-            readers += [each] * (each not in readers)
+        for consumer in (view, *(joined.view for joined in view.source.joined_views)):
+            readers = by_source.setdefault(consumer.source.name, [])
+            readers += [consumer] * (consumer not in readers)
     for readers in by_source.values():
         source = readers[0].source
         snapshot = (snapshots or {}).get(source.table)
@@ -71,7 +72,7 @@ def _external_remarks(
     if not source.id_columns and (copies := count_copies(read, source)):
         yield (
             f"{source.table} has {rows_text(copies)} equal to another in all columns of "
-            f"{source.name}, and every copy counts. If they were written twice, remove them there, "
+            f"{source.name}, and all copies are counted. Remove any duplicates from that table, "
             "or declare the id columns with event_id= in the source"
         )
 
@@ -86,7 +87,7 @@ def _read(
 def _joined_error_remarks(
     source: Source, views: Sequence[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None
 ) -> Iterator[str]:
-    """Remarks on joined features that are errors, which the views see only as nulls."""
+    """Warns about errors in joined features, which downstream views treat as nulls."""
     plan = join_plan(source, {name for view in views for name in view.columns_read()})
     if plan is None:
         return
@@ -110,7 +111,7 @@ def _joined_error_remarks(
 def _conflict_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
-    """A remark if rows with one id differ in a column that the views read."""
+    """Warns if rows with the same event id differ in a column used by the views."""
     ignored = {*source.id_columns, *source.joined, *({source.available_at} - {source.event_time})}
     columns = {name for view in views for name in view.columns_read()} - ignored
     compared = [name for name in source.given_columns if name in columns]
@@ -121,7 +122,7 @@ def _conflict_remarks(
     )
     if conflicts.ids:
         remedy = (
-            f"load the right rows: tondo features ingest {source.name} FILE --replace FROM/UNTIL"
+            f"load corrected rows: tondo features ingest {source.name} FILE --replace FROM/UNTIL"
             if source.at is None
             else "remove the others there, or set the arrival time column with available_at="
         )
@@ -136,7 +137,7 @@ def _conflict_remarks(
 def before_image_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
-    """Warns about each view that subtracts rows that it never added."""
+    """Warns about before-images that have no matching row to retract."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
         columns = _matched_columns(view)
         if count := unmatched_before_images(read, source, view.entity.keys, columns):
@@ -149,7 +150,7 @@ def before_image_remarks(
 
 
 def _matched_columns(view: FeatureView) -> list[str]:
-    """The columns in which a before-image must equal a row to undo its effect on a view."""
+    """Returns the columns used to match a before-image to the row that it retracts."""
     parts = view.aggregations.values()
     has_window = any(part.window is not None for part in parts)
     values = sorted({name for part in parts for name in part.columns()})
@@ -190,9 +191,9 @@ def unmatched_before_images(
         parts.append([values[is_relevant] for values in (contents, times, is_image, ids)])
     contents, times, is_image, ids = map(np.concatenate, zip(*parts, strict=True))
     order = np.lexsort((is_image, times, contents))
-    counts = ids[order] == 0
-    counts[np.unique(ids[order], return_index=True)[1]] = True
-    return _shortfall(contents[order[counts]], is_image[order[counts]])
+    is_unique = ids[order] == 0
+    is_unique[np.unique(ids[order], return_index=True)[1]] = True
+    return _shortfall(contents[order[is_unique]], is_image[order[is_unique]])
 
 
 def _shortfall(contents: Numbers, is_image: Mask) -> int:

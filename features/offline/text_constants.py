@@ -25,9 +25,9 @@ from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueO
 from tondo.features.values.frozen import structure
 
 _MIN_ROWS = 100
-"""In fewer rows, a value may just not have occurred yet."""
+"""The minimum number of rows to scan before reporting a constant as absent."""
 _SHORT_LIST = 5
-"""A longer list, such as one of countries, is expected to have values that the data lacks."""
+"""Lists longer than this, such as country codes, may include values absent from the data."""
 _SENTINELS = ("", 0, -1)
 """Sentinel values that conditions test for defensively. They are never reported."""
 _VERBS = {
@@ -65,7 +65,7 @@ def join_constant_remarks(
 def rule_constant_remarks(
     source: Source, load: LoadReader, broken: Collection[str], lake: Lake
 ) -> list[str]:
-    """Likely misspellings in a source's rules. Rules that were ``broken`` evidently do match."""
+    """Reports likely typos in a source's rules, skipping the rules in ``broken``."""
     if not isinstance(source.expect, Expect):
         return []
     check, scope = (
@@ -81,7 +81,7 @@ def rule_constant_remarks(
 
 @dataclass(frozen=True, slots=True)
 class _Condition:
-    """A condition on the columns or features in ``subject``, and the features that have it."""
+    """A comparison of ``subject`` with constants, and the features that use it."""
 
     subject: str
     constants: tuple[Any, ...]
@@ -90,7 +90,7 @@ class _Condition:
 
 
 class ConstantCheck:
-    """Collects conditions, and checks them against the ``snapshots`` by table, or the latest."""
+    """Checks that constants in conditions occur in the given or latest table snapshots."""
 
     def __init__(self, lake: Lake, snapshots: Mapping[str, int]) -> None:
         self._lake, self._snapshots = lake, snapshots
@@ -133,7 +133,7 @@ class ConstantCheck:
         return NameScope(features=outputs)
 
     def remarks(self, *, only_misspellings: bool = False) -> list[str]:
-        """Reads the data, and returns the remarks on all conditions."""
+        """Scans the data and returns warnings about unmatched constants."""
         conditions = self._conditions.values()
         run_searches([condition.search for condition in conditions])
         return [remark for each in conditions for remark in _remarks(each, only_misspellings)]
@@ -153,7 +153,7 @@ class ConstantCheck:
 
 
 def _comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
-    """Each test of a value against constants: the operation, the value and the constants."""
+    """Yields (operator, operand, constants) for each comparison with constants."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
         op = "eq" if call.op in ("ne", "is_in") else call.op
@@ -184,23 +184,23 @@ def _describe(value: Expr) -> str:
 def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
     search = condition.search
     first, *others = dict.fromkeys(condition.features)
-    test = f"{first} {_VERBS[search.op].format(condition.subject)}"
-    also = f" The same condition is in {_format_list(others)}." if others else ""
+    head = f"{first} {_VERBS[search.op].format(condition.subject)}"
+    note = f" The same condition is in {_format_list(others)}." if others else ""
     tables = " or ".join(dict.fromkeys(each.table.name for each in search.origins if each.table))
     rows = f"none of the first {search.rows:,} rows" if search.is_partial else "no row"
     outcome = f"which matches {rows} of {tables}" if tables else "which no row can match"
     for constant, similar in search.missing.items():
         if similar is not None:
             yield (
-                f"{test} {constant!r}, {outcome}, but some have {similar!r:.80}. Spelling, case "
-                f"and spaces must match exactly.{also}"
+                f"{head} {constant!r}, {outcome}, but some have {similar!r:.80}. Spelling, case "
+                f"and spaces must match exactly.{note}"
             )
     absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
     is_unexpected = len(condition.constants) <= max(_SHORT_LIST, len(search.missing))
     has_evidence = search.examples and (search.rows >= _MIN_ROWS or not tables)
     if absent and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
-        yield f"{test} {_format_list(absent)}, {outcome}. Its values include {examples}.{also}"
+        yield f"{head} {_format_list(absent)}, {outcome}. Its values include {examples}.{note}"
 
 
 def _format_list(names: list[str]) -> str:

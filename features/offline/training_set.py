@@ -50,12 +50,16 @@ _BAD_VALUES = "bad-values.json"
 
 @dataclass(frozen=True, slots=True)
 class TrainingSet:
-    """The record of a training set; ``id`` is a hash of everything that determines its content.
+    """A stored, reproducible training set. Call ``table()`` to read its rows.
 
-    ``plan`` is the service's plan as data, ``snapshots`` are by table, ``digest`` is that of the
-    data file, ``created_at`` is UTC µs. ``erased`` means that rows of the set, or events behind it,
-    were erased, so that it cannot be rebuilt. ``tzdata`` is the version of the time zone database,
-    if a feature uses ``in_zone``.
+    Attributes:
+        id: A hash of all inputs that determine the contents.
+        plan: The serialized feature service plan.
+        snapshots: Maps each source table to the snapshot id that was read.
+        digest: The data file's digest.
+        created_at: The creation time, in UTC µs.
+        erased: Whether rows or source events were erased, which prevents a rebuild.
+        tzdata: The time zone database version, if a feature uses ``in_zone``.
     """
 
     id: str
@@ -113,32 +117,32 @@ def build_training_set(
     join: Join | None = None,
     clock: Clock | None = None,
 ) -> TrainingSet:
-    """Joins a spine and stores spine, result and record in ``folder/<id>``, all or nothing.
+    """Builds a training set from a spine and stores it atomically in ``folder/<id>``.
 
     If a training set with the same plan, spine and snapshots exists, returns that one.
     """
     snapshots = read_snapshots(plan, lake)
-    with staging_folder(Path(folder)) as new:
+    with staging_folder(Path(folder)) as staging:
         parts = spine_parts(spine, plan, time_column)
-        write_tables(new / SPINE, (with_plain_keys(p, (splits or {}).values()) for p in parts))
+        write_tables(staging / SPINE, (with_plain_keys(p, (splits or {}).values()) for p in parts))
         record = {
             "plan": to_data(plan),
             "time_column": time_column,
             "inclusive": inclusive,
-            "spine_digest": file_digest(new / SPINE),
+            "spine_digest": file_digest(staging / SPINE),
             "snapshots": snapshots,
             "splits": {name: split_data(split) for name, split in (splits or {}).items()},
         }
         if uses_zones(record["plan"]):
             record["tzdata"] = DATABASE_VERSION
         id = hashlib.sha256(canonical(record)).hexdigest()[:16]
-        final = Path(folder).absolute() / id
-        if final.is_dir():
-            return load_training_set(final)
+        destination = Path(folder).absolute() / id
+        if destination.is_dir():
+            return load_training_set(destination)
         report = (join or local_join(lake))(
             plan,
-            new / SPINE,
-            new / DATA,
+            staging / SPINE,
+            staging / DATA,
             time_column=time_column,
             inclusive=inclusive,
             snapshots=snapshots,
@@ -148,18 +152,20 @@ def build_training_set(
             "service": plan.name,
             "fingerprint": plan.fingerprint,
             "rows": report.rows,
-            "digest": file_digest(new / DATA),
+            "digest": file_digest(staging / DATA),
             "created_at": (clock or SystemClock()).now(),
         }
-        (new / RECORD).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
+        (staging / RECORD).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
         if bad := report.bad_values:
-            (new / _BAD_VALUES).write_bytes(orjson.dumps({"errors": bad.errors, "nans": bad.nans}))
+            (staging / _BAD_VALUES).write_bytes(
+                orjson.dumps({"errors": bad.errors, "nans": bad.nans})
+            )
         try:
-            os.replace(new, final)
+            os.replace(staging, destination)
         except OSError:
-            if not final.is_dir():  # else another process created the same set first
+            if not destination.is_dir():  # else another process created the same set first
                 raise
-    return load_training_set(final)
+    return load_training_set(destination)
 
 
 @boundary
@@ -177,7 +183,7 @@ def load_training_set(folder: str | Path) -> TrainingSet:
 
 
 def read_bad_values(folder: Path) -> BadValues:
-    """The errors and NaN that the join of a training set counted. Raises DamagedData."""
+    """Reads a training set's error and NaN counts. Raises DamagedData if they are corrupt."""
     path = folder / _BAD_VALUES
     try:
         counts = orjson.loads(path.read_bytes())
@@ -189,13 +195,13 @@ def read_bad_values(folder: Path) -> BadValues:
 
 
 def training_sets(folder: str | Path) -> list[TrainingSet]:
-    """All training sets in a folder, the newest first."""
+    """Lists the training sets in a folder, newest first."""
     sets = [load_training_set(path.parent) for path in Path(folder).glob(f"*/{RECORD}")]
     return sorted(sets, key=lambda item: (-item.created_at, item.id))
 
 
 def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinReport:
-    """Joins again from the recorded snapshots and checks that the result has the same bytes.
+    """Rebuilds a training set from its snapshots and verifies that the bytes are identical.
 
     Raises DamagedData if they differ, NotFound if a snapshot is gone, Conflict if the set is marked
     as erased.
@@ -259,8 +265,8 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
         what = f"{folder} is not a training set: {error}"
         raise DamagedData(what, "Remove the folder.") from None
     files = [folder / SPINE, folder / DATA]
-    touched = is_stale or any(has_rows_of(path, subject) for path in files)
-    if touched and not record.get("erased"):
+    is_affected = is_stale or any(has_rows_of(path, subject) for path in files)
+    if is_affected and not record.get("erased"):
         _write_record(folder, record | {"erased": True})
     spine, data = (erase_from_parquet(path, subject) for path in files)
     if spine.rows or data.rows:
@@ -290,7 +296,7 @@ def erase_from_parquet(path: Path, subject: Subject) -> EraseResult:
 
 
 def has_rows_of(path: Path, subject: Subject) -> bool:
-    """Whether a Parquet file has rows of an entity."""
+    """Checks whether a Parquet file contains rows for an entity."""
     with _open_parquet(path) as file:
         names = subject.columns_in(file.schema_arrow)
         return bool(names) and any(
@@ -299,7 +305,7 @@ def has_rows_of(path: Path, subject: Subject) -> bool:
 
 
 def schema_of(path: Path) -> pa.Schema:
-    """The columns of a Parquet file. Raises DamagedData."""
+    """Reads a Parquet file's schema. Raises DamagedData if the file is corrupt."""
     with _open_parquet(path) as file:
         return file.schema_arrow
 

@@ -1,8 +1,8 @@
-"""Finds the rows of a load that break ``Expect(unique=…)``, before any of them is written.
+"""Finds rows that violate ``Expect(unique=…)`` before a load is written.
 
-The winner is the same as among rows with one event id: the stored row, else the first to become
-available, the earliest, the smallest. It depends neither on the order of the rows nor on how they
-are split. Only rows that share their key with another new row are held in memory.
+A stored row always wins. New rows are ranked by availability time, event time and then value, so
+the result is independent of row order and sharding. Only new rows with duplicate keys are held in
+memory.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from tondo.features.offline.known_rows import (
 )
 
 POSITION = "__position"
-"""The column with the number of each row in its load."""
+"""The column that stores each row's index within its load."""
 
 
 def rule_name(source: Source) -> str:
-    """The name of the rule in reports and dead letters."""
+    """Returns the uniqueness rule's display name for reports and dead letters."""
     names = ", ".join(source.unique_columns)
     return f"({names}) is unique" if len(source.unique_columns) > 1 else f"{names} is unique"
 
@@ -41,7 +41,7 @@ def duplicate_positions(
     replaced: tuple[int, int],
     folder: Path | None,
 ) -> Ints:
-    """The sorted positions of the rows whose key belongs to another event.
+    """Returns the sorted indices of rows that violate the uniqueness rule.
 
     ``read`` yields the rows that would otherwise be stored, with POSITION; it is called at most
     twice. Stored rows with event times in ``replaced`` are ignored. ``folder`` is for spill files.
@@ -49,7 +49,7 @@ def duplicate_positions(
     key = source.unique_columns
     has_key = known.values_outside(key, *replaced)
     has_event = known.values_outside([*dict.fromkeys((*key, *source.id_columns))], *replaced)
-    seen, contested, is_contested = NumberSet(folder), NumberSet(folder), False
+    seen, repeated_keys, has_repeated_keys = NumberSet(folder), NumberSet(folder), False
     positions = [np.zeros(0, np.int64)]
     for rows in _candidates(read(), source):
         is_stored = has_key(rows)
@@ -57,13 +57,13 @@ def duplicate_positions(
         positions.append(rows[POSITION].to_numpy()[is_duplicate])
         hashes, counts = np.unique(_hashes(rows, source)[~is_stored], return_counts=True)
         repeated = hashes[(counts > 1) | seen.has(hashes)]
-        is_contested |= bool(len(repeated))
-        contested.add(repeated)
+        has_repeated_keys |= bool(len(repeated))
+        repeated_keys.add(repeated)
         seen.add(hashes)
-    if is_contested:
+    if has_repeated_keys:
         columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
         candidates = pa.concat_tables(
-            rows.select([*columns, POSITION]).filter(contested.has(_hashes(rows, source)))
+            rows.select([*columns, POSITION]).filter(repeated_keys.has(_hashes(rows, source)))
             for rows in _candidates(read(), source)
         )
         positions.append(_losers(candidates, source))
@@ -71,7 +71,7 @@ def duplicate_positions(
 
 
 def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
-    """The rows that claim a key. Late ones do not, because no feature counts them."""
+    """Yields on-time rows with a non-null key. Features ignore late rows anyway."""
     for piece in pieces:
         rows = on_time_events(piece, source)
         if rows.num_rows and (has_key := non_null_mask(rows, source.unique_columns)).any():
@@ -85,7 +85,7 @@ def _hashes(rows: pa.Table, source: Source) -> Numbers:
 
 
 def _losers(candidates: pa.Table, source: Source) -> Ints:
-    """The positions of the rows that are not the first event with their key."""
+    """Returns the positions of duplicates, excluding the first event for each key."""
     key = source.unique_columns
     order = dict.fromkeys([*key, source.available_at, source.event_time, *candidates.column_names])
     # Reversing puts null and NaN first; the option for that differs between versions of Arrow.

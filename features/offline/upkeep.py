@@ -21,10 +21,10 @@ _DAY_TAG = re.compile(r"\d{4}-\d\d-\d\d")
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How long, in µs, a snapshot is kept after it is replaced by a newer one.
+    """Retention periods for superseded snapshots, in µs.
 
-    ``snapshots`` applies to all of them, ``days`` to those that were the latest at the end of a UTC
-    day, counted from the last such day.
+    ``snapshots`` applies to every snapshot. ``days`` applies to end-of-day snapshots, and starts at
+    the last UTC midnight at which the snapshot was current.
     """
 
     snapshots: int
@@ -46,9 +46,9 @@ class RetentionPlan:
 def plan_retention(
     history: History, retention: Retention, needed: Collection[int], now: int
 ) -> RetentionPlan:
-    """The changes that retention requires at ``now`` (UTC µs).
+    """Determines which snapshots to tag, untag and expire at ``now`` (UTC µs).
 
-    It keeps the latest snapshot, those that are ``needed``, and those with tags that are not days.
+    The latest snapshot, ``needed`` snapshots and snapshots with custom tags never expire.
     """
     days = {}
     for snapshot in history.snapshots:
@@ -68,14 +68,14 @@ def plan_retention(
     return RetentionPlan({t: id for t, id in days.items() if tags.get(t) != id}, untag, expired)
 
 
-def day_of(moment: int) -> str:
-    """The day of a time (UTC µs), such as 2026-12-17; also the tag of the day's last snapshot."""
-    return f"{datetime.fromtimestamp(moment // DAY * 86_400, UTC):%Y-%m-%d}"
+def day_of(timestamp: int) -> str:
+    """Formats a timestamp (UTC µs) as YYYY-MM-DD, the format of daily snapshot tags."""
+    return f"{datetime.fromtimestamp(timestamp // DAY * 86_400, UTC):%Y-%m-%d}"
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceResult:
-    """The snapshot of a replacement (None if there was nothing to do), and the rows it removed."""
+    """The new snapshot id (None if nothing changed) and the number of rows removed."""
 
     snapshot: int | None
     removed: int
@@ -91,7 +91,7 @@ class CompactionResult:
 
 @dataclass(frozen=True, slots=True)
 class CleanupResult:
-    """The numbers of removed snapshots and files, and the bytes of the files."""
+    """Counts of snapshots expired, files deleted and bytes freed."""
 
     snapshots: int = 0
     files: int = 0
@@ -118,7 +118,7 @@ class MaintainedLake(Lake, Protocol):
         digest: str = "",
         summary: Mapping[str, str] | None = None,
     ) -> ReplaceResult:
-        """Removes the rows for which every condition holds and adds others, in one snapshot.
+        """Atomically replaces the rows that match ``where`` with ``data``.
 
         Older snapshots do not change. ``data``, ``digest`` and errors are as in ``append``. Waits
         while another process replaces or compacts.
@@ -134,7 +134,7 @@ class MaintainedLake(Lake, Protocol):
         ...
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
-        """The table's size and loads. ``known`` is an earlier result, or empty; it saves work."""
+        """Returns a table's storage usage and load history, resuming from ``known``."""
         ...
 
     def keeping_files(self) -> AbstractContextManager[None]:
@@ -169,7 +169,7 @@ class MaintainedLake(Lake, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RetentionRules:
-    """How long a table keeps snapshots, unfinished files and rows (None: forever), in µs."""
+    """Retention periods in µs for snapshots, orphan files and rows (None means forever)."""
 
     retention: Retention
     unfinished: int
@@ -177,7 +177,7 @@ class RetentionRules:
     rows: int | None = None
 
     def old_rows(self, now: int) -> list[Condition]:
-        """The conditions for rows that are too old at ``now`` (UTC µs); none if all are kept.
+        """Returns a filter for rows expired at ``now`` (UTC µs), or [] if rows never expire.
 
         Rows are removed by whole days, because files with old and new rows must be rewritten.
         """
@@ -213,17 +213,21 @@ def maintain_table(
     """
     removed, compacted = 0, CompactionResult()
     try:
-        if old := rules.old_rows(now):
+        if conditions := rules.old_rows(now):
             report("old rows")
             # A longer keep= does not bring back the rows that a shorter one deleted.
-            earlier = lake.describe(name).summary.get(EXPIRED)
-            cutoff = max(old[0].value, int(earlier)) if earlier else old[0].value
-            removed = lake.replace(name, old, [], summary={EXPIRED: str(cutoff)}).removed
+            previous_cutoff = lake.describe(name).summary.get(EXPIRED)
+            cutoff = (
+                max(conditions[0].value, int(previous_cutoff))
+                if previous_cutoff
+                else conditions[0].value
+            )
+            removed = lake.replace(name, conditions, [], summary={EXPIRED: str(cutoff)}).removed
         report("compact")
         compacted = lake.compact(name, report)
-        verdict = plan_retention(lake.history(name), rules.retention, needed, now)
+        plan = plan_retention(lake.history(name), rules.retention, needed, now)
         report("retain")
-        freed = lake.retain(name, verdict, now - rules.unfinished, report)
+        freed = lake.retain(name, plan, now - rules.unfinished, report)
     except Conflict as error:
         return MaintenanceResult(name, removed, compacted, busy=error.what)
-    return MaintenanceResult(name, removed, compacted, tuple(sorted(verdict.tags)), freed)
+    return MaintenanceResult(name, removed, compacted, tuple(sorted(plan.tags)), freed)

@@ -20,7 +20,7 @@ _MAX_ORIGINS = 100
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ColumnReader:
-    """A table with its name for messages; ``read`` returns some of its columns in pieces."""
+    """A table's display name, column types and batch reader."""
 
     name: str
     dtypes: Mapping[str, DType]

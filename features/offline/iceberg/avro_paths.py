@@ -18,7 +18,7 @@ from pyiceberg.io import InputFile
 from pyiceberg.types import StructType
 
 Edits: TypeAlias = Mapping[int, Callable[[Any], Any]]
-"""For each field id, the function that gives a string or an integer its new value."""
+"""Maps field ids to functions that transform the field's string or integer value."""
 FILE_PATH, MANIFEST_PATH, MANIFEST_LENGTH = 100, 500, 501
 """Field ids of the specification."""
 
@@ -42,7 +42,7 @@ def edit_avro(file: InputFile, edits: Edits) -> bytes:
 
 
 class _BlockEditor:
-    """The records of one block; the bytes between edited fields are copied."""
+    """Edits fields in one Avro block and copies all other bytes unchanged."""
 
     def __init__(self, content: bytes, edits: Edits) -> None:
         self._content = content

@@ -30,11 +30,11 @@ class _RestCatalog(RestCatalog):  # type: ignore[misc]
 
 def open_named_catalog(name: str) -> Catalog:
     """Opens a configured catalog. Raises NotFound, suggesting similar names."""
-    configured = Config()
-    config = configured.get_catalog_config(name)
+    iceberg_config = Config()
+    config = iceberg_config.get_catalog_config(name)
     if config is None:
-        hint = did_you_mean(name, configured.get_known_catalogs(), "catalogs")
-        raise NotFound(f"PyIceberg is not configured for a catalog called {name}", hint or HINT)
+        hint = did_you_mean(name, iceberg_config.get_known_catalogs(), "catalogs")
+        raise NotFound(f"catalog {name} is not configured in PyIceberg", hint or HINT)
     settings = {**storage_properties(), **config}
     is_rest = str(settings.get("uri", "")).startswith("http") and "py-catalog-impl" not in settings
     if is_rest and str(settings.get("type", "rest")).lower() == "rest":

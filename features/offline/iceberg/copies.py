@@ -63,7 +63,7 @@ class ManifestCopies:
             file.write(content)
 
     def files(self) -> set[str]:
-        """The locations of all copies."""
+        """Lists the locations of all copied manifests."""
         return {location for location in files_below(self.location) if location.endswith(".avro")}
 
     def remove(self, files: Iterable[str], needed: Iterable[str]) -> None:

@@ -79,7 +79,7 @@ class Erasure:
         return EraseResult(rows, len(files), len(removed), sum(removed))
 
     def _entries(self) -> Iterable[ManifestEntry]:
-        """The data files of every snapshot; some may be repeated."""
+        """Yields the manifest entries of all snapshots, possibly with duplicates."""
         seen: set[str] = set()
         for snapshot in self._table.snapshots():
             for manifest in snapshot.manifests(self._table.io):
@@ -132,7 +132,7 @@ class Erasure:
         )
 
     def _rewrite_manifest(self, manifest: ManifestFile) -> ManifestFile | None:
-        """The manifest if none of its files changed, else a new one; None if nothing is left."""
+        """Rewrites a manifest if its files changed. Returns None if no files remain."""
         path = manifest.manifest_path
         if path not in self._manifests:
             entries = manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
@@ -181,7 +181,7 @@ class Erasure:
     def _recount_summary(
         self, snapshot: Snapshot, manifests: Sequence[ManifestFile]
     ) -> Summary | None:
-        """The snapshot's summary with the new counts."""
+        """Returns the snapshot summary with updated row, file and byte counts."""
         summary = snapshot.summary
         if summary is None:
             return None

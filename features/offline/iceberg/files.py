@@ -27,7 +27,7 @@ class LakeIO(PyArrowFileIO):  # type: ignore[misc]
 
     @staticmethod
     def parse_location(location: str, properties: Properties = EMPTY_DICT) -> tuple[str, str, str]:
-        """The scheme and bucket of a location, and its path in their file system."""
+        """Splits a location into (scheme, bucket, path)."""
         scheme, bucket, _ = PyArrowFileIO.parse_location(location, properties)
         return scheme, bucket, file_system(location)[1]
 
@@ -45,7 +45,7 @@ def files_below(folder: str) -> dict[str, FileInfo]:
 
 
 def remove(locations: Iterable[str]) -> None:
-    """Removes files; ignores those that are gone already."""
+    """Deletes files, ignoring any that do not exist."""
     for location in locations:
         files, path = file_system(location)
         with suppress(FileNotFoundError):
@@ -107,7 +107,7 @@ def translate_storage_errors(what: str) -> Iterator[None]:
             f"{what}: {error}", _DISK_HINT if error.errno else _STORAGE_HINT
         ) from error
     except CommitFailedException as error:
-        raise Conflict(f"{what}: other processes kept committing", "Use one committer.") from error
+        raise Conflict(f"{what}: too many commit conflicts", "Use one writer per table.") from error
     except Exception as error:
         cause = database_error(error)
         if cause is None:

@@ -1,4 +1,4 @@
-"""Reads a table's footprint from its metadata file, and parses only the snapshots that are new.
+"""Reads a table's footprint incrementally from its metadata file.
 
 A file lists all snapshots, usually by appending to the previous file's list. The cursor is
 the length and checksum of the part that was read. PyIceberg's models are bypassed, because building

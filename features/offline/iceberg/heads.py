@@ -1,8 +1,8 @@
-"""The current metadata of each table: read at most once, and replaced by compare-and-set.
+"""Caches table metadata and commits it with compare-and-set.
 
-The catalog has the location of each table's metadata file. A commit writes a new file, and then
-moves the catalog's row to it, unless another process has moved it meanwhile. PyIceberg would read
-and copy all metadata several times for each commit.
+The catalog stores the location of each table's metadata file. A commit writes a new file and
+updates that location, unless another process committed first. This bypasses PyIceberg, which reads
+and copies all metadata several times per commit.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class MetadataStore:
         self._io: FileIO = LakeIO()
 
     def load(self, name: str) -> Table:
-        """A table's current state. Raises NoSuchTableError."""
+        """Loads a table. Raises NoSuchTableError if it does not exist."""
         location = self.location(name)
         return self._table(tuple(name.split(".")), location, self._read(location))
 
@@ -59,7 +59,7 @@ class MetadataStore:
         return str(location)
 
     def content(self, location: str) -> bytes:
-        """The bytes of a metadata file."""
+        """Reads a metadata file as bytes."""
         with self._io.new_input(location).open() as file:
             return bytes(file.read())
 
@@ -69,7 +69,7 @@ class MetadataStore:
         query = select(row.table_namespace, row.table_name, row.metadata_location)
         with self._catalog.engine.connect() as connection:
             rows = connection.execute(query.where(row.catalog_name == self._catalog.name))
-            return {f"{space}.{name}": location for space, name, location in rows}
+            return {f"{namespace}.{name}": location for namespace, name, location in rows}
 
     def commit(
         self,
@@ -97,8 +97,8 @@ class MetadataStore:
         ``ready`` is called with the new file's location just before the catalog is updated. Raises
         CommitFailedException if another process has changed the table since it was loaded.
         """
-        number = int(table.metadata_location.rpartition("/")[2].partition("-")[0]) + 1
-        location = f"{table.location()}/metadata/{number:05d}-{uuid.uuid4()}.metadata.json"
+        version = int(table.metadata_location.rpartition("/")[2].partition("-")[0]) + 1
+        location = f"{table.location()}/metadata/{version:05d}-{uuid.uuid4()}.metadata.json"
         now = max(table.metadata.last_updated_ms, time.time_ns() // 1_000_000)
         stamped = new.model_copy(update={"last_updated_ms": now})
         stored = StoredMetadata.of(stamped, self.stored(table).lists)
@@ -117,14 +117,14 @@ class MetadataStore:
         return self._read(table.metadata_location)
 
     def _swap_location(self, table: Table, location: str) -> bool:
-        former = table.metadata_location
-        change = (
+        old_location = table.metadata_location
+        statement = (
             update(IcebergTables)
-            .where(*self._row(table.name()), IcebergTables.metadata_location == former)
-            .values(metadata_location=location, previous_metadata_location=former)
+            .where(*self._row(table.name()), IcebergTables.metadata_location == old_location)
+            .values(metadata_location=location, previous_metadata_location=old_location)
         )
         with self._catalog.engine.begin() as connection:
-            return bool(connection.execute(change).rowcount)
+            return bool(connection.execute(statement).rowcount)
 
     def _row(self, identifier: tuple[str, ...]) -> list[ColumnElement[bool]]:
         return [
@@ -149,7 +149,7 @@ class MetadataStore:
 
 
 class MetadataTransaction(Transaction):  # type: ignore[misc]
-    """Updates of a table's metadata, to be committed by ``Heads.commit``.
+    """Collects metadata updates for ``MetadataStore.commit``.
 
     PyIceberg searches all snapshots several times for each update, so it is given only the latest.
     """
@@ -167,7 +167,7 @@ class MetadataTransaction(Transaction):  # type: ignore[misc]
         return self._changed
 
     def result(self) -> TableMetadata:
-        """The metadata with all updates."""
+        """Returns the updated metadata, including older snapshots."""
         before, new = self._table.metadata, self._changed
         snapshots = [*before.snapshots, *new.snapshots[len(self._latest) :]]
         log = [*before.snapshot_log, *new.snapshot_log]
@@ -184,7 +184,7 @@ class MetadataTransaction(Transaction):  # type: ignore[misc]
 
 
 def current_snapshot_of(metadata: TableMetadata) -> Snapshot | None:
-    """The current snapshot, which is usually the last one."""
+    """Returns the current snapshot, or None if the table has no snapshots."""
     current = metadata.current_snapshot_id
     return next((s for s in reversed(metadata.snapshots) if s.snapshot_id == current), None)
 

@@ -88,7 +88,7 @@ from tondo.features.system.lake_files import file_system, is_local
 from tondo.features.system.storage import copy_all
 
 COMMIT_TIMEOUT_S = 60.0
-"""How long an append retries while other processes commit to the same table."""
+"""The time limit, in seconds, for retrying a commit after conflicts."""
 
 _PROPERTIES = {
     "commit.manifest-merge.enabled": "true",
@@ -100,7 +100,7 @@ _PROPERTIES = {
 
 @dataclass(frozen=True, slots=True)
 class LakeFile:
-    """One data file of a snapshot; ``bucket`` is None without buckets and for null keys."""
+    """A data file in a snapshot. ``bucket`` is None for unbucketed tables and null keys."""
 
     table: str
     snapshot: int
@@ -116,7 +116,7 @@ class LakeFile:
 
 @dataclass(frozen=True, slots=True)
 class StagedFiles:
-    """Data files that are written but not committed, so not visible yet. Can be pickled."""
+    """A picklable list of data files that have been written but not yet committed."""
 
     write_id: str
     rows: int
@@ -200,7 +200,7 @@ class IcebergLake:
             return self.commit(name, [self.stage(name, data)], digest=digest, summary=summary)
 
     def writing(self, name: str) -> AbstractContextManager[None]:
-        """The lock to hold when one process stages files and another commits them.
+        """Returns the table's shared write lock. Hold it from staging until commit.
 
         Raises Conflict while rows are being erased.
         """
@@ -224,12 +224,12 @@ class IcebergLake:
         return replace(self._heads.stored(self._table(name)).history, table=name)
 
     def versions(self) -> dict[str, str]:
-        """The location of each table's metadata."""
+        """Maps each table name to its current metadata location."""
         with translate_storage_errors("the lake's tables"):
             return self._heads.locations()
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
-        """The table's size and loads; only the snapshots after ``known`` are parsed."""
+        """Returns a table's storage usage and load history, resuming from ``known``."""
         try:
             with translate_storage_errors(name):
                 location = self._heads.location(name)
@@ -275,9 +275,9 @@ class IcebergLake:
             return expire(self._heads, self._locks, name, verdict, unfinished, told or _ignore_step)
 
     def stage(self, name: str, data: ArrowRows, write_id: uuid.UUID | None = None) -> StagedFiles:
-        """Writes rows to files that are not visible until they are committed.
+        """Writes rows to data files without committing them.
 
-        An iterable's tables are written one after another, so memory holds one of them.
+        If ``data`` is an iterable, only one of its tables is in memory at a time.
         """
         table = self._table(name)
         spec = spec_of(name, table)
@@ -304,9 +304,10 @@ class IcebergLake:
         summary: Mapping[str, str] | None = None,
         instead_of: Sequence[DataFile] = (),
     ) -> int:
-        """Commits staged files as one atomic snapshot, which replaces the files ``instead_of``.
+        """Atomically commits staged files and returns the new snapshot id.
 
-        If that fails, removes the staged files.
+        ``instead_of`` lists the data files to replace. The staged files are deleted if the commit
+        fails.
         """
         deadline = time.monotonic() + COMMIT_TIMEOUT_S
         try:
@@ -333,17 +334,17 @@ class IcebergLake:
     ) -> int:
         table = self._table(name)
         self._check_digest_is_new(table, digest)
-        before = summary_of(current_snapshot_of(table.metadata))
-        properties = next_summary(before, summary, digest, self._clock.now())
-        change = MetadataTransaction(table)
-        update = change.update_snapshot(snapshot_properties=properties)
-        with FileSwap(change, properties) if instead_of else update.merge_append() as snapshot:
+        previous_summary = summary_of(current_snapshot_of(table.metadata))
+        properties = next_summary(previous_summary, summary, digest, self._clock.now())
+        transaction = MetadataTransaction(table)
+        update = transaction.update_snapshot(snapshot_properties=properties)
+        with FileSwap(transaction, properties) if instead_of else update.merge_append() as snapshot:
             for file in instead_of:
                 snapshot.delete_data_file(file)
             for file in itertools.chain.from_iterable(group.files for group in staged):
                 snapshot.append_data_file(file)
         try:
-            self._heads.commit(table, change.result())
+            self._heads.commit(table, transaction.result())
         except CommitFailedException:
             snapshot._clean_all_uncommitted()
             raise
@@ -367,14 +368,14 @@ class IcebergLake:
         snapshot: int | None = None,
         where: Sequence[Condition] = (),
     ) -> pa.Table:
-        """The rows for which every condition holds, as of a snapshot."""
+        """Returns the rows that match all conditions. Defaults to the latest snapshot."""
         files = self.files(name, snapshot=snapshot, where=where)
         return self.read(name, files, columns=columns, where=where)
 
     def files(
         self, name: str, *, snapshot: int | None = None, where: Sequence[Condition] = ()
     ) -> list[LakeFile]:
-        """The data files that can hold matching rows, in the order of their paths."""
+        """Lists the data files that may contain matching rows, sorted by path."""
         table = self._table(name)
         check_operators(where)
         spec_of(name, table).checked([condition.column for condition in where])
@@ -444,13 +445,16 @@ class IcebergLake:
         table = self._table(name)
         spec = spec_of(name, table)
         names = spec.checked(columns)
-        read = list(dict.fromkeys([*names, *(condition.column for condition in where)]))
-        schema = pa.schema([spec.schema.field(column) for column in read])
-        if not files or not read:
+        read_columns = list(dict.fromkeys([*names, *(condition.column for condition in where)]))
+        schema = pa.schema([spec.schema.field(column) for column in read_columns])
+        if not files or not read_columns:
             return schema.empty_table().select(names)
         with translate_storage_errors(name):
             scan = ArrowScan(
-                table.metadata, table.io, table.schema().select(*read), pushdown_filter(where)
+                table.metadata,
+                table.io,
+                table.schema().select(*read_columns),
+                pushdown_filter(where),
             )
             try:
                 rows = scan.to_table([FileScanTask(file.data) for file in files])
@@ -458,10 +462,10 @@ class IcebergLake:
                 if isinstance(error, pa.ArrowInvalid) or is_local(table.location()):
                     check_readable(table.io, (file.data.file_path for file in files))
                 raise
-        return filter_rows(rows.select(read).cast(schema), where).select(names)
+        return filter_rows(rows.select(read_columns).cast(schema), where).select(names)
 
     def describe(self, name: str) -> TableInfo:
-        """The table's current columns, rows and snapshot."""
+        """Returns a table's schema, row count and current snapshot."""
         table = self._table(name)
         latest = current_snapshot_of(table.metadata)
         spec = spec_of(name, table)
@@ -483,7 +487,7 @@ class IcebergLake:
         return Publisher(self._heads, catalog, prefix)
 
     def tables(self) -> list[str]:
-        """The names of all tables, sorted."""
+        """Returns all table names in sorted order."""
         return sorted(self._heads.locations())
 
     def _table(self, name: str) -> Table:

@@ -1,9 +1,8 @@
-"""Locks on a table's files: writers and readers share them, an erasure excludes writers.
+"""Coordinates concurrent reads, writes, rewrites and erasures of lake tables.
 
-No metadata references a writer's staged files until they are committed. An erasure can therefore
-tell them from the leftovers of a crash only while there is no writer. A process that rewrites files
-excludes other rewriters, but not writers. A reader holds a lock named after its snapshot, so that
-the snapshot stays until it has no reader.
+Writers share a lock that an erasure takes exclusively, because it cannot distinguish staged files
+from files orphaned by a crash. A rewrite blocks other rewrites but not appends. Readers lock their
+snapshot to prevent it from expiring.
 
 A SQLite catalog uses file locks, and a PostgreSQL catalog uses advisory locks. Both are released
 when the process exits.
@@ -34,7 +33,7 @@ SET LOCAL tcp_keepalives_count = 3;
 
 
 class TableLocks(ABC):
-    """The locks of one lake."""
+    """Base class for a lake's inter-process table locks."""
 
     @abstractmethod
     def _acquire(
@@ -50,16 +49,16 @@ class TableLocks(ABC):
         """Returns the subset of the named locks that no process holds."""
 
     def writing(self, name: str) -> AbstractContextManager[None]:
-        """Prevents erasures from a table; raises Conflict during one."""
+        """Takes a shared write lock. Raises Conflict if an erasure is in progress."""
         return self._acquire(name, exclusive=False, conflict=f"rows are being erased from {name}")
 
     def erasing(self, name: str) -> AbstractContextManager[None]:
-        """Excludes all writers of a table; raises Conflict while there is one."""
+        """Takes an exclusive lock. Raises Conflict if a write is in progress."""
         return self._acquire(name, exclusive=True, conflict=f"another process is writing to {name}")
 
     @contextmanager
     def rewriting(self, name: str, *, patient: bool = False) -> Iterator[None]:
-        """Locks out other rewriters. If taken, waits if ``patient``, or raises Conflict."""
+        """Takes the rewrite lock. Raises Conflict if it is held, or waits with ``patient``."""
         conflict = "" if patient else f"another process is rewriting files of {name}"
         with (
             self.writing(name),
@@ -76,7 +75,7 @@ class TableLocks(ABC):
             yield
 
     def relocating(self) -> AbstractContextManager[None]:
-        """Held while the paths of a moved lake are updated; other processes wait to open it."""
+        """Blocks other processes from opening a moved lake until its paths are updated."""
         return self._acquire("@relocating", exclusive=True)
 
     @contextmanager
@@ -88,7 +87,7 @@ class TableLocks(ABC):
 
 
 class FileLocks(TableLocks):
-    """Locked files in a folder that all processes share."""
+    """Implements table locks with ``flock`` in a shared directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -112,7 +111,7 @@ class FileLocks(TableLocks):
         return set(names) - {name for name in files if not self._removed(name)}
 
     def _removed(self, name: str) -> bool:
-        """Removes a lock file unless a process holds it; returns whether it did."""
+        """Deletes a lock file if it is unlocked. Returns True on success."""
         # NFS gives exclusive locks only on files that are open for writing.
         with (self._folder / name).open("r+") as file, suppress(BlockingIOError):
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

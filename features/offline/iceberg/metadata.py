@@ -29,12 +29,12 @@ from tondo.features.offline.lake import (
 )
 
 _GROWING_LISTS = {"snapshots": "snapshots", "snapshot-log": "snapshot_log"}
-"""The lists that grow with each commit: their names in JSON, and as attributes."""
+"""Maps JSON keys to attribute names for the lists that grow with each commit."""
 
 
 @dataclass(frozen=True, slots=True)
 class SerializedList:
-    """The items of a list, their JSON without the brackets, and the digests in snapshots."""
+    """A list with its cached JSON (without brackets) and its snapshots' digests."""
 
     items: list[Any]
     text: bytes = b""
@@ -54,7 +54,7 @@ NO_LISTS: SerializedLists = dict.fromkeys(_GROWING_LISTS, SerializedList([]))
 
 @dataclass(frozen=True)
 class StoredMetadata:
-    """Metadata, and the JSON of its long lists."""
+    """Table metadata with cached JSON for its snapshot list and snapshot log."""
 
     metadata: TableMetadata
     lists: SerializedLists
@@ -85,7 +85,7 @@ class StoredMetadata:
         return cls(metadata, dict(_extend_lists(metadata, earlier)))
 
     def content(self) -> Iterator[bytes]:
-        """The parts of the metadata file."""
+        """Yields the serialized metadata file in chunks."""
         empty = self.metadata.model_copy(update={name: [] for name in _GROWING_LISTS.values()})
         rest = empty.model_dump_json().encode()
         for name in sorted(self.lists, key=lambda name: rest.index(_opening(name))):
@@ -95,7 +95,7 @@ class StoredMetadata:
 
     @cached_property
     def digests(self) -> frozenset[str]:
-        """The digests of appended data, by which a repeated append is recognized."""
+        """The digests of all appended data, used to detect duplicate appends."""
         return past_of(self.metadata).digests | self.lists["snapshots"].digests
 
     @cached_property
@@ -124,7 +124,7 @@ PAST = "tondo.past"
 
 
 def summary_of(snapshot: IcebergSnapshot | None) -> dict[str, str]:
-    """The properties in a snapshot's summary."""
+    """Returns a snapshot's summary properties, or an empty dict."""
     if snapshot is None or snapshot.summary is None:
         return {}
     return dict(snapshot.summary.additional_properties)
@@ -173,7 +173,7 @@ def past_of(metadata: TableMetadata) -> ExpiredSnapshots:
 
 
 def parse_past(properties: Mapping[str, str]) -> ExpiredSnapshots:
-    """The record of removed snapshots in a table's properties."""
+    """Parses the record of expired snapshots from table properties."""
     text = properties.get(PAST)
     if text is None:
         return ExpiredSnapshots()

@@ -74,9 +74,9 @@ class Publisher:
         return f"{self._prefix}{table}"
 
     def run(self) -> list[str]:
-        """Publishes what has changed since the last run; returns the tables that it updated.
+        """Publishes the tables that changed since the last run and returns their names.
 
-        ``problems`` then has the tables that could not be published.
+        Failures are recorded in ``problems``, keyed by table name.
         """
         locations = self._heads.locations()
         self.problems = {name: e for name, e in self.problems.items() if name in locations}
@@ -89,7 +89,7 @@ class Publisher:
         except FeatureError as error:
             self.problems |= dict.fromkeys(changed, error)
             return []
-        updated, failed = list[str](), 0
+        updated, consecutive_failures = list[str](), 0
         # Tables that failed before come last, so that they cannot keep others waiting.
         for name in sorted(changed, key=lambda table: (table in self.problems, table)):
             try:
@@ -97,11 +97,13 @@ class Publisher:
                     updated.append(name)
                 self._published[name] = locations[name]
                 self.problems.pop(name, None)
-                failed = 0
+                consecutive_failures = 0
             except FeatureError as error:
                 self.problems[name] = error
-                failed = failed + 1 if isinstance(error, Unavailable) else 0
-                if failed == _MAX_FAILURES:
+                consecutive_failures = (
+                    consecutive_failures + 1 if isinstance(error, Unavailable) else 0
+                )
+                if consecutive_failures == _MAX_FAILURES:
                     break
         return updated
 
@@ -166,7 +168,7 @@ def _filter_by_id(snapshots: Iterable[Snapshot], ids: Collection[int]) -> list[S
 
 
 def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMetadata:
-    """The metadata for other tools, which read all of it for each query."""
+    """Builds trimmed metadata for external tools, which parse it on every query."""
     properties = {name: value for name, value in metadata.properties.items() if name != PAST}
     tagged = {ref.snapshot_id for ref in metadata.refs.values()}
     older = (
@@ -199,7 +201,7 @@ def _mark_compaction(snapshot: Snapshot) -> Snapshot:
 
 
 def _register(metadata: TableMetadata, io: FileIO, catalog: Catalog, name: str) -> None:
-    """Adds a table to a catalog. If the catalog created it, its columns would get other ids."""
+    """Registers existing metadata, since creating the table would reassign field ids."""
     location = f"{metadata.location}/metadata/00000-{uuid.uuid4()}.metadata.json"
     ToOutputFile.table_metadata(metadata, io.new_output(location))
     try:

@@ -63,17 +63,17 @@ def _relocate_tables(lake_location: LakeLocation, catalog: Engine) -> None:
     remove(files_below(f"{lake_location.tables}/{FOLDER}"))  # they are copied again
     moves = {}
     for location in _metadata_locations(catalog):
-        former = previous_location(lake_location, location)
-        if former is not None:
-            move = _Relocator(former, lake_location.tables)
-            moves[location] = move.location(location)
-            move.table(moves[location])
+        old_root = previous_location(lake_location, location)
+        if old_root is not None:
+            relocator = _Relocator(old_root, lake_location.tables)
+            moves[location] = relocator.location(location)
+            relocator.table(moves[location])
     with catalog.begin() as connection:
-        for location, moved in moves.items():
+        for location, new_location in moves.items():
             connection.execute(
                 update(IcebergTables)
                 .where(IcebergTables.metadata_location == location)
-                .values(metadata_location=moved, previous_metadata_location=None)
+                .values(metadata_location=new_location, previous_metadata_location=None)
             )
 
 
@@ -101,7 +101,7 @@ class _Relocator:
         return self.location(data) if isinstance(data, str) else data
 
     def table(self, location: str) -> None:
-        """Updates every file that the metadata at a location references, then the metadata."""
+        """Rewrites the paths in a metadata file and in all files that it references."""
         metadata = self._rewrite_json(orjson.loads(_read(location)))
         for snapshot in metadata.get("snapshots", ()):
             self._rewrite_manifest_list(snapshot["manifest-list"])

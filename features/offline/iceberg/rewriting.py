@@ -1,4 +1,4 @@
-"""Replaces data files, to replace rows or to merge small files.
+"""Rewrites data files for row replacement and compaction.
 
 Each change is one commit. Other processes may append meanwhile, but not remove files.
 """
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 TARGET_FILE_BYTES = 32 << 20
 """The maximum size of a merged file, in bytes. Files this large are not compacted."""
 COMPACT = "compact"
-"""The kind of a snapshot that has the same rows as the one before."""
+"""The snapshot kind for compactions, which do not change any rows."""
 _MIN_FILE_BYTES = 64 << 10
 _GROWTH = 4
 

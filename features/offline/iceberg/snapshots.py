@@ -1,7 +1,7 @@
-"""Expires snapshots together with their files.
+"""Expires snapshots and deletes unreferenced files.
 
-PyIceberg's ``expire_snapshots`` removes metadata only. Here the files are removed too: those that
-only expired snapshots had and, after a grace period, those that no snapshot ever had.
+PyIceberg's ``expire_snapshots`` only updates metadata. This module also deletes files referenced
+only by expired snapshots, and orphan files older than a grace period.
 """
 
 from __future__ import annotations
@@ -31,27 +31,27 @@ _MAX_ATTEMPTS = 20
 
 
 def expire(
-    heads: MetadataStore,
+    store: MetadataStore,
     locks: TableLocks,
     name: str,
-    verdict: RetentionPlan,
+    plan: RetentionPlan,
     orphan_cutoff: int,
     report: OnStep,
 ) -> CleanupResult:
     """Sets a table's tags, expires snapshots that have no reader, and removes their files."""
-    table = heads.load(name)
+    table = store.load(name)
     known_files = ReferencedFiles(table.io)
     # List the files first, so that the list has no file that is written later.
     files = files_below(table.location())
     copies = ManifestCopies(table.io, table.location())
     copied = copies.files()
-    before = known_files(heads.load(name))
+    before = known_files(store.load(name))
     expired_ids: frozenset[int] = frozenset()
-    if verdict:
-        with locks.expiring(name, verdict.gone) as expired_ids:
-            _commit_expiration(heads, name, verdict, expired_ids, report)
+    if plan:
+        with locks.expiring(name, plan.gone) as expired_ids:
+            _commit_expiration(store, name, plan, expired_ids, report)
     report("sweep")
-    needed = known_files(heads.load(name))
+    needed = known_files(store.load(name))
     copies.remove(copied, needed)
     unneeded = {
         location: file.size
@@ -63,9 +63,9 @@ def expire(
 
 
 def _commit_expiration(
-    heads: MetadataStore,
+    store: MetadataStore,
     name: str,
-    verdict: RetentionPlan,
+    plan: RetentionPlan,
     expired_ids: Collection[int],
     report: OnStep,
 ) -> None:
@@ -76,11 +76,9 @@ def _commit_expiration(
         report("commit")
 
     for attempt in range(_MAX_ATTEMPTS):
-        table = heads.load(name)
+        table = store.load(name)
         try:
-            heads.commit(
-                table, _drop_snapshots(table.metadata, verdict, expired_ids), before_commit
-            )
+            store.commit(table, _drop_snapshots(table.metadata, plan, expired_ids), before_commit)
             return
         except CommitFailedException:
             if attempt == _MAX_ATTEMPTS - 1:
@@ -88,15 +86,15 @@ def _commit_expiration(
 
 
 def _drop_snapshots(
-    old: TableMetadata, verdict: RetentionPlan, expired_ids: Collection[int]
+    old: TableMetadata, plan: RetentionPlan, expired_ids: Collection[int]
 ) -> TableMetadata:
     ids = {snapshot.snapshot_id for snapshot in old.snapshots}
     tags = {
         tag: SnapshotRef(snapshot_id=id, snapshot_ref_type=SnapshotRefType.TAG)
-        for tag, id in verdict.tags.items()
+        for tag, id in plan.tags.items()
         if id in ids
     }
-    refs = {tag: ref for tag, ref in old.refs.items() if tag not in verdict.untag} | tags
+    refs = {tag: ref for tag, ref in old.refs.items() if tag not in plan.untag} | tags
     past = past_of(old)
     if expired := [entry for entry in old.snapshots if entry.snapshot_id in expired_ids]:
         digests = (digest for entry in expired for digest in digests_of(summary_of(entry)))

@@ -1,4 +1,4 @@
-"""Converts tables to Iceberg's terms: columns, buckets, sort order and conditions."""
+"""Converts schemas, bucketing, sort orders and filters to their Iceberg equivalents."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def iceberg_schema(table: TableSpec) -> Schema:
 
 
 def partition_spec(table: TableSpec, schema: Schema) -> PartitionSpec:
-    """Hash buckets of one column, or none. Raises BadInput for a column that cannot be hashed."""
+    """Builds a table's partition spec. Raises BadInput for an unsupported key type."""
     if table.bucket_by is None:
         return UNPARTITIONED_PARTITION_SPEC
     column = schema.find_field(table.bucket_by)
@@ -69,7 +69,7 @@ def partition_spec(table: TableSpec, schema: Schema) -> PartitionSpec:
 
 
 def sort_order(table: TableSpec, schema: Schema) -> SortOrder:
-    """The table's sort order, which every file has."""
+    """Builds the Iceberg sort order for a table's data files."""
     if not table.sort_by:
         return UNSORTED_SORT_ORDER
     columns = [schema.find_field(name).field_id for name in table.sort_by]
@@ -78,7 +78,7 @@ def sort_order(table: TableSpec, schema: Schema) -> SortOrder:
 
 
 def spec_of(name: str, table: Table) -> TableSpec:
-    """The TableSpec of an Iceberg table."""
+    """Builds a ``TableSpec`` from an Iceberg table."""
     schema = table.schema()
     order = tuple(str(schema.find_column_name(f.source_id)) for f in table.sort_order().fields)
     arrow = _arrow_schema(schema)
@@ -113,7 +113,7 @@ def _normalize_type(kind: pa.DataType) -> pa.DataType:
 
 
 def iceberg_bucket(values: pa.Array, buckets: int) -> pa.Array:
-    """The bucket that Iceberg puts each key into, as int32; null for a null key.
+    """Applies Iceberg's bucket transform. Returns int32 values and preserves nulls.
 
     ``values`` are strings, integers or timestamps.
     """
@@ -139,7 +139,7 @@ def split_by_bucket(spec: TableSpec, rows: pa.Table) -> Iterator[pa.Table]:
 
 
 def pushdown_filter(where: Sequence[Condition]) -> BooleanExpression:
-    """The conditions that Iceberg can prune by; the rows are filtered again after reading."""
+    """Builds an Iceberg filter for pruning. Callers must still filter the rows they read."""
     expression: BooleanExpression = AlwaysTrue()
     for condition in where:
         value = condition.value
