@@ -1,7 +1,7 @@
-"""Batch predictions, with the same packages, columns and runtimes as for requests.
+"""Batch predictions, using the same packages and runtimes as online serving.
 
-The rows already have their features, joined as of their own time. Each task scores a part of them.
-The caller decides whether the tasks run in this process or on Ray.
+The input is the result of a point-in-time join. Each task scores one row group, either in this
+process or on Ray.
 """
 
 from __future__ import annotations
@@ -61,11 +61,11 @@ def check_columns(spine: Sequence[str], answer: Answer) -> None:
 def predict_file(
     model: BatchModel, joined: ExchangePath, out: Path, scratch: ExchangePath, run: Runner
 ) -> int:
-    """Scores a Parquet file of rows with their features, and returns the number of rows.
+    """Scores a Parquet file of joined rows and returns the row count.
 
-    ``out`` gets the rows in order, without the features but with the columns in ``OUTPUT_COLUMNS``.
-    The tasks that ``run`` runs must find ``joined`` and the folder ``scratch``, which are on a disk
-    or, by their addresses, on an object storage.
+    Rows are written to ``out`` in input order, with ``OUTPUT_COLUMNS`` replacing the features.
+    ``joined`` and ``scratch`` are local paths or object storage URLs that all tasks must be able to
+    access.
     """
     with _open_parquet(joined) as file:
         groups = range(file.num_row_groups)
@@ -75,7 +75,7 @@ def predict_file(
 
 
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
-    """Returns the rows with their predictions instead of their features."""
+    """Scores a table and replaces its feature columns with prediction columns."""
     package, runtime = _load_model(model.find(model.digest), model.digest)
     name = f"{model.family}:{model.version}"
     scores = score_table(name, package, runtime, table)

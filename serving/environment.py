@@ -48,7 +48,7 @@ MULTI_NODE_ENV: Mapping[str, str] = {
     # How long the other nodes keep running without the head, until a new machine replaces it.
     "RAY_gcs_rpc_server_reconnect_timeout_s": "3600",
 }
-"""More variables for clusters of several machines."""
+"""Additional environment variables for multi-node clusters."""
 
 
 def observes_haproxy(environ: Mapping[str, str]) -> bool:
@@ -67,7 +67,7 @@ def serve_environment(
     ports: tuple[int, int] = (30000, 31000),
     fallback_ports: tuple[int, int] = (8500, 9500),
 ) -> dict[str, str]:
-    """The variables for the Ray head, the Serve controller and every replica.
+    """Returns the environment variables for the Ray head, Serve controller and replicas.
 
     Set them before the cluster starts. ``run`` is a directory for HAProxy's files. Ray always binds
     HAProxy's metrics and stats pages to all interfaces. ``fallback_ports`` (HTTP, gRPC) belong to

@@ -36,7 +36,7 @@ from tondo.serving.web.request_body import CLIENT_GONE, IncomingBody
 _PROCESS = token_hex(10)
 _COUNT = itertools.count()
 _FAVICON = "/favicon.ico"
-"""Browsers that show the console ask for it without a key, which is not worth an audit entry."""
+"""Excluded from the audit log, because browsers request it without an API key."""
 
 _log = logging.getLogger("tondo.serving")
 
@@ -67,12 +67,12 @@ class RequestHandler:
                 return admitted.run_timed(self.predictor, call.answer)
 
     async def handle(self, call: Call) -> Any:
-        """Answers any complete request, as soon as its models are in memory."""
+        """Serves a fully received request, waiting for its models to load if necessary."""
         with RequestScope(self, call):
             return await self.answer(call)
 
     async def answer(self, call: Call, body: IncomingBody | None = None) -> Any:
-        """The reply to a request, whose ``body`` may still be arriving."""
+        """Serves a request whose ``body`` may still be uploading, and returns the response."""
         if self.is_stopping:
             raise _shutdown_error()
         if not call.operation.is_open:
@@ -152,9 +152,9 @@ def request_field_names(body: object) -> list[str]:
 
 
 class RequestScope:
-    """Counts a request at the end of a ``with`` block, and gives it an id if it has none.
+    """A context manager that assigns a request id and records metrics on exit.
 
-    From then on, all log lines of this context have the id.
+    The id is added to all later log lines in the same context.
     """
 
     __slots__ = ("_call", "_handler", "_started")

@@ -42,7 +42,7 @@ _process_fields: dict[str, str] = {}
 
 
 def add_log_fields(**fields: str) -> None:
-    """Adds fields to all lines of this process, such as the one stream that it works for."""
+    """Adds fields, such as a stream name, to every log line from this process."""
     _process_fields.update(fields)
 
 
@@ -50,7 +50,7 @@ class JsonFormatter(logging.Formatter):
     """Formats a record as one line of JSON: time, level, logger, message, and additional fields."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record as one line."""
+        """Formats a log record as one line of JSON."""
         line = {
             "time": round(record.created, 6),
             "level": record.levelname,
@@ -71,7 +71,7 @@ def _is_extra_field(name: str) -> bool:
 
 
 def log_as_json(logger: logging.Logger) -> None:
-    """Writes a logger's warnings and errors to standard error as JSON. Repeating it is harmless."""
+    """Sends a logger's warnings and errors to stderr as JSON. Idempotent."""
     if any(isinstance(handler.formatter, JsonFormatter) for handler in logger.handlers):
         return
     # Serve replaces sys.stderr in its replicas, and drops what is written to that.

@@ -120,7 +120,7 @@ class PredictorReplica:
         return [status.data() for status in statuses]
 
     async def status(self) -> list[dict[str, object]]:
-        """The models that this replica serves, and those that it should serve.
+        """Returns each model's desired and serving version on this replica.
 
         The first call also reads the state file, because the replica has missed any state that was
         sent while it was starting. From then on it receives all of them.
@@ -178,14 +178,15 @@ def deploy(
     is_awaited: bool = True,
     needs: Needs = NO_RESOURCES,
 ) -> None:
-    """Creates or updates one application per replica group, and waits until all are ready.
+    """Creates or updates one Serve application per replica group.
 
-    ``build`` creates a replica in its process, and must be importable there. The call does not wait
-    unless ``is_awaited``, nor for dedicated replicas of a model; the shared ones answer for the
-    model until ``are_asked`` is true. If ``max_replicas`` is larger than ``replicas``, each
-    application scales between the two, and removes a replica ``spare_s`` seconds after it was last
-    needed; with a model of tier 1 or 2, it has at least ``redundant_replicas``. With ``is_spread``,
-    a fixed number of replicas is never on a single node, whose loss would end them all.
+    ``build`` creates a replica and must be importable in the replica's process. If ``is_awaited``
+    is set, the call waits for readiness, except for a model's dedicated replicas. Those receive
+    traffic only if ``are_asked`` is set.
+
+    Autoscaling is enabled if ``max_replicas`` exceeds ``replicas``. ``spare_s`` is the downscale
+    delay, and ``redundant_replicas`` is the minimum for tier 1 and 2 models. ``is_spread`` places a
+    fixed-size group on at least two nodes.
     """
     places = tuple(places)
     is_fixed = max_replicas <= replicas
@@ -368,7 +369,7 @@ def set_models(
 def replica_statuses(
     groups: Iterable[int], timeout_s: float = 10.0
 ) -> list[list[dict[str, object]]]:
-    """The models that each replica serves."""
+    """Returns the model statuses of every replica."""
     return _call_all(groups, timeout_s, "status")
 
 
@@ -381,7 +382,7 @@ def stop_answering(groups: Iterable[int], timeout_s: float = 10.0) -> None:
 
 
 def end_other_services(timeout_s: float = 10.0) -> None:
-    """Removes the platform's applications that are not predictors, and waits until they end.
+    """Deletes the platform's non-predictor applications and waits for them to stop.
 
     They write their buffered audit entries when Serve ends them, but not when Ray is stopped.
     """
@@ -422,15 +423,14 @@ def _responses(group: Whose, method: str, *args: object) -> Any:
 
 
 def _with_dedicated() -> list[str]:
-    """The models with dedicated replicas that are running."""
+    """Returns the models that have running dedicated replicas."""
     return [model for model, replicas in own_replicas().items() if replicas.running]
 
 
 class RayEvents:
-    """Implements EventSink with the named actor that appends events for all replicas.
+    """An EventSink that forwards events to the shared writer actor.
 
-    If the actor's answer is lost, the call is not repeated, because the events may have been
-    written.
+    Calls are not retried after a lost response, because the events may already be written.
     """
 
     def __init__(self, name: str, namespace: str) -> None:

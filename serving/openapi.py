@@ -1,4 +1,4 @@
-"""Builds the OpenAPI document, for all routes or for a single model with its exact body."""
+"""Builds the OpenAPI document for the whole service or for a single model."""
 
 from __future__ import annotations
 
@@ -238,7 +238,7 @@ _EXPLAIN = {
 
 
 def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]:
-    """The OpenAPI document of all routes, or only of the routes of one model."""
+    """Builds the OpenAPI document, restricted to one model's routes if ``model`` is given."""
     paths: dict[str, dict[str, Any]] = {}
     requests, responses = REQUESTS, RESPONSES
     if model is not None:

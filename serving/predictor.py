@@ -1,4 +1,4 @@
-"""Answers requests for predictions and features, for all interfaces."""
+"""Serves prediction and feature requests, independently of the protocol."""
 
 from __future__ import annotations
 
@@ -54,14 +54,14 @@ from tondo.serving.prediction_logs.records import PredictionEntry
 
 T = TypeVar("T")
 HeldModels = Mapping[str, LoadedModel | Unavailable]
-"""The models that one request has waited for, or why they did not load, by cache key."""
+"""The models loaded for one request, or their load errors, by cache key."""
 
 
 class PredictionLog(Protocol):
-    """Records answered requests. It never blocks and never raises."""
+    """Logs predictions without blocking or raising."""
 
     def record(self, entry: PredictionEntry) -> None:
-        """Records an answer for the lake, or counts it as dropped."""
+        """Queues a prediction for the lake, or counts it as dropped."""
         ...
 
 
@@ -69,7 +69,7 @@ class Metrics(Protocol):
     """Counts requests and feature states."""
 
     def answered(self, route: str, status: int, latency_us: float) -> None:
-        """Records an answered request."""
+        """Records a completed request's status and latency."""
         ...
 
     def states(self, states: list[str]) -> None:
@@ -77,7 +77,7 @@ class Metrics(Protocol):
         ...
 
     def count(self, name: str, **labels: str) -> None:
-        """Counts a rare event. Its labels must have few distinct values."""
+        """Counts a rare event. Labels must have low cardinality."""
         ...
 
 
@@ -91,10 +91,10 @@ class OnlineFeatures:
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """Everything that a replica serves. It is replaced as a whole and never modified.
+    """An immutable snapshot of the models and feature services that a replica serves.
 
-    The models need not be in memory. ``refused`` has those that the replica should serve but
-    cannot. ``trials`` has the models whose traffic is split between versions.
+    The models are not necessarily in memory. ``refused`` lists models that failed to load.
+    ``trials`` contains the active traffic splits by model.
     """
 
     models: Mapping[str, DesiredModel]
@@ -109,11 +109,11 @@ _SUBPROCESS_WAIT_POOL = ThreadPoolExecutor(
 )
 """Threads that wait for models running in other processes. They use almost no CPU."""
 _LONG_US = 50_000
-"""Faster answers are never late, so their latency is not checked."""
+"""The latency (µs) below which a call is never checked for lateness."""
 
 
 class Predictor:
-    """Answers requests for predictions and features.
+    """Serves prediction and online feature requests.
 
     ``swap`` replaces what is served. A request in flight keeps the versions it started with.
     ``degraded`` counts the degraded answers of each model.
@@ -154,7 +154,7 @@ class Predictor:
     def predict(
         self, name: str, body: object, request_id: str, *, explain: bool = False
     ) -> dict[str, object]:
-        """Answers a request in the native format, with the fallback if the model fails.
+        """Returns predictions for a native request, using the fallback if the model fails.
 
         Raises UnknownModel, NotLoaded, and BadInput with the reason if the body is invalid.
         """
@@ -167,9 +167,9 @@ class Predictor:
         try:
             desired = desired or self._served_version(name)  # raises the reason if it is not served
             if trial is not None:
-                answer = self._predict_with_trial(trial, desired, body, request_id, explain)
+                response = self._predict_with_trial(trial, desired, body, request_id, explain)
             else:
-                answer = self._predict_with_model(name, desired, body, request_id, explain)
+                response = self._predict_with_model(name, desired, body, request_id, explain)
         except Exception as error:
             policy, now = self.policies.get(name), self.clock.now()
             fallback = predict_with_fallback(self.model, self._call_model, policy, body, error, now)
@@ -178,7 +178,7 @@ class Predictor:
             self._count_fallback(name, fallback.scored)
             return self._fallback_answer(fallback, request_id, explain)
         self.fallback_counts.by_model[name] += 1
-        return answer
+        return response
 
     def _predict_chain(
         self, policy: ServingPolicy, request: Request, request_id: str, explain: bool
@@ -197,8 +197,8 @@ class Predictor:
             indexes, part_request = run.rows_for(part)
             if indexes:
                 id = f"{request_id}.{part.name}"
-                answer = snapshot.predict(part.model, part_request, id, explain=explain)
-                run.note(part, indexes, answer)
+                response = snapshot.predict(part.model, part_request, id, explain=explain)
+                run.note(part, indexes, response)
         now, shape = self.clock.now(), run.shape(policy.model)
         version = Version(policy.model, 0, CHAIN)
         q = shape.time(request, now)
@@ -223,7 +223,7 @@ class Predictor:
         return scores
 
     def constant(self, name: str, error: Exception) -> ScoreResult | None:
-        """The fallback constant for one row after such an error, or None if there is none."""
+        """Returns a model's fallback constant for ``error``, or None if none applies."""
         fallback = fallback_constant(self.policies.get(name), error)
         if fallback is not None:
             self._count_fallback(name, fallback)
@@ -284,7 +284,7 @@ class Predictor:
     def _call_model(
         self, name: str, check: Check | None, work: Callable[..., T], *arguments: object
     ) -> T:
-        """Calls a model, and notes if it fails or takes long."""
+        """Calls a model through its circuit breaker and records the latency."""
         started = perf_counter_ns()
         result = self._watched.call(name, check, work, *arguments)
         self._elapsed(name, started)
@@ -298,7 +298,7 @@ class Predictor:
         return latency_us
 
     def _check_degradation(self, name: str, scored: ScoreResult) -> None:
-        """Counts a degraded answer. Raises NoFeatures if the fallback should answer instead."""
+        """Counts a degraded prediction. Raises NoFeatures to trigger the fallback."""
         level = scored.degradation.level
         if level > 1 and has_no_features(scored.served) and self.has_fallback(name):
             raise NoFeatures("the online store did not respond, and some features have no default")
@@ -328,17 +328,17 @@ class Predictor:
     def features(
         self, name: str, body: object, request_id: str, *, explain: bool = False
     ) -> dict[str, object]:
-        """Answers a request for the online features of a service. Raises NotFound and BadInput."""
+        """Returns a service's online features for a request. Raises NotFound or BadInput."""
         service = self._service(name)
         request = read_request(body)
         rows = service.plan.rows(request)
         q = service.plan.time(request, self.clock.now())
         served = [*service.reader.read(rows, [q] * len(rows))]
-        answers = [_features_row(service.plan, row, q, explain) for row in served]
+        feature_rows = [_features_row(service.plan, row, q, explain) for row in served]
         self._count_states(served)
         return {
             "service": name,
-            "rows": answers,
+            "rows": feature_rows,
             "degradation": degradation_of(service.plan.outputs, served).data(),
             "request_id": request_id,
         }
@@ -349,7 +349,7 @@ class Predictor:
         return {} if trial is None else trial.data()
 
     def models(self) -> list[dict[str, object]]:
-        """The served models. Those in memory also list what a request needs."""
+        """Lists the served models, including the request schema of those in memory."""
         return [
             _description(name, desired, self._models.peek(desired.key))
             for name, desired in sorted(self._loaded.models.items())
@@ -362,7 +362,7 @@ class Predictor:
         return policy is not None and policy.has_fallback
 
     def model(self, name: str, version: str = "") -> LoadedModel:
-        """A served model, optionally only in the given version.
+        """Returns a served model, optionally requiring a specific version.
 
         Raises UnknownModel, and NotLoaded if it is not in memory.
         """
@@ -390,7 +390,7 @@ class Predictor:
         )
 
     def _ready_model(self, desired: DesiredModel) -> LoadedModel:
-        """The model, if this thread can call it now. Otherwise raises NotLoaded or NeedsThread."""
+        """Returns a model that this thread can call. Raises NotLoaded or NeedsThread."""
         key = desired.key
         model = self._held_model(key) if key in self._held else self._models.get(key)
         if model is None:
@@ -406,10 +406,9 @@ class Predictor:
         return model
 
     async def answered(self, answer: Callable[[Predictor], T], beside: Executor | None = None) -> T:
-        """Runs ``answer`` once all the models that it needs are in memory.
+        """Calls ``answer``, asynchronously loading any models that it needs.
 
-        Loading does not block other requests. With the executor ``beside``, computing the answer
-        does not either.
+        Pass an executor as ``beside`` to run the callback off the event loop.
         """
         # Only running ``answer`` shows which models it needs: the arm depends on the rows, and the
         # fallback on a failure. So each attempt that cannot finish reports what the next one needs.
@@ -431,11 +430,10 @@ class Predictor:
     async def having(
         self, desired: DesiredModel | None = None, *, wanted: DesiredModel | None = None
     ) -> Predictor:
-        """Loads a model, and returns a predictor that keeps it even if it is evicted meanwhile.
+        """Loads a model and returns a predictor that retains it even after eviction.
 
-        If the model does not load, the new predictor raises the reason when it needs the model, so
-        that the fallback can answer. Raises DeadlinePassed. ``wanted`` is the name that an earlier
-        release had for ``desired``.
+        A load error is deferred until the model is used, so that the fallback can handle it. Raises
+        DeadlinePassed. ``wanted`` is a legacy alias for ``desired``.
         """
         desired = desired or wanted
         if desired is None:
@@ -474,27 +472,27 @@ def _build_response(
     q: int = 0,
 ) -> dict[str, object]:
     """Builds the response, with feature provenance if ``plan`` is given."""
-    answer: dict[str, object] = {
+    response: dict[str, object] = {
         "predictions": scored.predictions,
         "model": version.data(),
         "degradation": scored.degradation.data(),
         "request_id": request_id,
     }
     if scored.classes:
-        answer["predicted_classes"] = scored.classes
+        response["predicted_classes"] = scored.classes
     if plan is not None:
-        answer["provenance"] = [provenance(plan, row, q) for row in scored.served]
-    return answer
+        response["provenance"] = [provenance(plan, row, q) for row in scored.served]
+    return response
 
 
 def _features_row(plan: RequestShape, row: Served, q: int, explain: bool) -> dict[str, object]:
-    answer: dict[str, object] = {
+    response: dict[str, object] = {
         "values": plan.named(row.values),
         "states": dict(zip(plan.outputs, row.states, strict=True)),
     }
     if explain:
-        answer["provenance"] = provenance(plan, row, q)
-    return answer
+        response["provenance"] = provenance(plan, row, q)
+    return response
 
 
 def _description(name: str, desired: DesiredModel, model: LoadedModel | None) -> dict[str, object]:

@@ -12,7 +12,7 @@ from tondo.features.errors import QuotaExceeded
 from tondo.serving.errors import Forbidden, Unauthorized
 
 UNKNOWN = "unknown"
-"""The actor of a request without known credentials."""
+"""The audit log actor for unauthenticated requests."""
 OTHERS = "others"
 """The catch-all path for a caller with too many distinct rejected requests."""
 _MAX_PER_CALLER = 500
@@ -22,7 +22,7 @@ _log = logging.getLogger("tondo.audit")
 
 
 class Refusal(NamedTuple):
-    """A request that was not carried out; ``is_denied`` is false for one that merely failed."""
+    """A rejected request. ``is_denied`` distinguishes a denial from an ordinary failure."""
 
     actor: str
     interface: str
@@ -33,7 +33,7 @@ class Refusal(NamedTuple):
 
 
 WriteRefusals = Callable[[Mapping[Refusal, int]], object]
-"""Stores refusals, each with the number of its requests."""
+"""A callback that stores rejected requests and their counts."""
 
 
 def is_denial(error: BaseException) -> bool:
@@ -42,9 +42,9 @@ def is_denial(error: BaseException) -> bool:
 
 
 class RefusalBuffer:
-    """Collects refusals without blocking, and writes them in a thread after ``wait_s`` seconds.
+    """Buffers rejected requests and writes them in the background after ``wait_s`` seconds.
 
-    Each caller has their own share of the memory, so one cannot crowd out another.
+    The buffer is limited per caller, so one caller cannot displace another's entries.
     """
 
     def __init__(self, write: WriteRefusals, wait_s: float = 0.5) -> None:

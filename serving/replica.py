@@ -1,4 +1,4 @@
-"""A replica of the prediction service, as Ray, tests and benchmarks run it."""
+"""A prediction service replica that can run with or without Ray."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 Body = bytes | dict[str, Any]
 """A JSON body, as bytes or already parsed."""
 Traffic = dict[str, tuple[int, int, dict[int, int]]]
-"""Failed requests, degraded answers, and ``Outcomes.latencies`` of all answers, by model."""
+"""Maps each model to its failure count, degraded response count and latency histogram."""
 _ROW_BYTES = 128
 """The approximate size of a row as JSON."""
 
@@ -63,14 +63,14 @@ class Replica:
         return self.door or self.app
 
     def start(self) -> None:
-        """Starts the log and the metrics, and serves the state in the state file."""
+        """Starts the logging and metrics threads, and applies the saved desired state."""
         tables.warm_up_arrow()
         self.log.start()
         self._stop_metrics = self.metrics.start()
         self.catch_up()
 
     def catch_up(self) -> None:
-        """Serves the state in the state file if it is newer than the current one.
+        """Applies the saved desired state if it is newer than the current state.
 
         A damaged file is logged and ignored. The replica then waits until it receives a state.
         """
@@ -83,7 +83,7 @@ class Replica:
             self.slots.apply(state)
 
     def set_models(self, desired: DesiredState) -> list[SlotStatus]:
-        """Serves a desired state, unless a newer one is known, and saves it for the next start."""
+        """Applies a desired state, unless it is outdated, and persists it for restarts."""
         statuses = self.slots.apply(desired)
         save_state(self.state_file, self.slots.desired)
         return statuses
@@ -98,10 +98,10 @@ class Replica:
     ) -> dict[str, object]:
         """Predicts for a caller in the cluster, with the same rules as over HTTP."""
 
-        def answer(held: Predictor, call: Call) -> dict[str, object]:
+        def respond(held: Predictor, call: Call) -> dict[str, object]:
             return held.predict(model, _parse_body(body), call.id, explain=explain)
 
-        operation = ServedOperation("handle_predict", answer, is_open=True)
+        operation = ServedOperation("handle_predict", respond, is_open=True)
         path = f"/v1/models/{quote(model, safe='')}"
         return await self._handle(operation, path, body, request_id, timeout_s)
 
@@ -115,10 +115,10 @@ class Replica:
     ) -> dict[str, object]:
         """Reads online features for a caller in the cluster, with the same rules as over HTTP."""
 
-        def answer(held: Predictor, call: Call) -> dict[str, object]:
+        def respond(held: Predictor, call: Call) -> dict[str, object]:
             return held.features(service, _parse_body(body), call.id, explain=explain)
 
-        operation = ServedOperation("handle_features", answer, is_open=True)
+        operation = ServedOperation("handle_features", respond, is_open=True)
         path = f"/v1/features/{quote(service, safe='')}"
         return await self._handle(operation, path, body, request_id, timeout_s)
 
@@ -145,7 +145,7 @@ class Replica:
         }
 
     def flush(self) -> LogCounts:
-        """Writes all log records and refusals so far, and exports the metrics."""
+        """Flushes the prediction log, audit entries and metrics."""
         self.metrics.flush()
         counts = self.log.flush()
         self._flush_refusals()
@@ -179,7 +179,7 @@ def _parse_body(body: Body) -> object:
 _GC_THRESHOLD = 5_000
 """The number of allocations between garbage collections, a few MiB at most."""
 _SWITCH_INTERVAL_S = 0.0001
-"""How long the event loop waits for a thread that scores a long request or loads a model."""
+"""The GIL switch interval, which limits how long worker threads delay the event loop."""
 
 
 def tune_interpreter() -> None:

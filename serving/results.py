@@ -9,7 +9,7 @@ PredictedValue = float | dict[str, float | None] | list[float | None] | None
 
 
 class AnsweringModel(TypedDict):
-    """The model that answered; ``version`` is 0 for a chain or a fallback constant."""
+    """The model behind a prediction. ``version`` is 0 for a chain or a fallback constant."""
 
     family: str
     version: int
@@ -17,7 +17,7 @@ class AnsweringModel(TypedDict):
 
 
 class PredictionDegradation(TypedDict):
-    """How degraded a response is, from level 0 (not at all) to 4 (a fallback answered)."""
+    """A response's degradation, from level 0 (none) to 4 (a fallback was used)."""
 
     level: int
     features: dict[str, str]
@@ -27,7 +27,7 @@ class PredictionDegradation(TypedDict):
 
 
 class ServedPosition(TypedDict):
-    """The events that a view's values include: up to ``cut`` (UTC µs) and these stream offsets."""
+    """A view's read position: its version, cutoff time (UTC µs) and stream offsets."""
 
     version: int
     cut: int

@@ -28,7 +28,7 @@ from tondo.serving.web.problem import reason_of, status_of
 
 MAX_IN_FLIGHT = 512
 _MAX_REASON_LENGTH = 2_000
-"""The reason is sent in a header, whose length is limited."""
+"""The maximum error message length, since gRPC sends errors in a size-limited header."""
 _CODES = {
     400: grpc.StatusCode.INVALID_ARGUMENT,
     401: grpc.StatusCode.UNAUTHENTICATED,
@@ -89,7 +89,7 @@ OPERATIONS = {
 
 
 class RpcServer:
-    """Listens on an address, such as ``127.0.0.1:9000``, from ``start`` to ``stop``."""
+    """A gRPC server for the Open Inference Protocol. ``address`` is ``host:port``."""
 
     def __init__(self, handler: RequestHandler, address: str) -> None:
         self._handler = handler
@@ -120,12 +120,12 @@ class RpcServer:
         return port
 
     async def stop(self, grace_s: float = 1.0) -> None:
-        """Accepts no more requests, and returns once those in flight are answered."""
+        """Stops the server, giving in-flight requests ``grace_s`` seconds to finish."""
         if self._server is not None:
             await self._server.stop(grace_s)
 
     async def _handle(self, operation: ServedOperation, message: Any, context: Any) -> Any:
-        """Answers a call, or ends it with a status, reason and hint."""
+        """Serves an RPC, converting errors to gRPC status codes."""
         call = _call(operation, message, context)
         try:
             return await self._handler.handle(call)
@@ -138,9 +138,9 @@ class RpcServer:
 def _call(operation: ServedOperation, message: Any, context: Any) -> Call:
     """Converts a gRPC request to its HTTP equivalent."""
     name = getattr(message, "model_name", getattr(message, "name", ""))
-    left_s = context.time_remaining()
-    left = None if left_s is None else int(min(left_s * SECOND, DAY))
-    headers = headers_of(message.ByteSize(), left)
+    remaining_s = context.time_remaining()
+    remaining_us = None if remaining_s is None else int(min(remaining_s * SECOND, DAY))
+    headers = headers_of(message.ByteSize(), remaining_us)
     metadata = dict(context.invocation_metadata() or ())
     for header in ("authorization", "x-request-id"):
         headers[header.encode()] = str(metadata.get(header, "")).encode()
@@ -158,7 +158,7 @@ _CONTENTS = {
     "FP64": "fp64_contents",
     TEXT: "bytes_contents",
 }
-"""The field that has the values of each datatype. FP16 is possible only as raw bytes."""
+"""The protobuf field for each datatype. FP16 is supported only as raw bytes."""
 
 
 def read_message(message: Any) -> InferRequest:
@@ -183,7 +183,7 @@ def read_message(message: Any) -> InferRequest:
 
 
 def metadata_message(metadata: dict[str, Any]) -> Any:
-    """The metadata of a model as a message, which has no field for the names of the columns."""
+    """Converts model metadata to protobuf, which has no field for column names."""
     tensors = {
         side: [{k: v for k, v in item.items() if k != "parameters"} for item in metadata[side]]
         for side in ("inputs", "outputs")
@@ -192,7 +192,7 @@ def metadata_message(metadata: dict[str, Any]) -> Any:
 
 
 def response_message(result: InferResult) -> Any:
-    """The response, with raw or typed values as in the request."""
+    """Builds a ``ModelInferResponse`` in the request's encoding (raw or typed)."""
     message = messages.ModelInferResponse(
         model_name=result.name, model_version=result.version, id=result.request.id
     )

@@ -29,7 +29,7 @@ _MAX_PER_MODEL = _MAX_IN_FLIGHT // 2
 _SOFT_LIMIT = _MAX_IN_FLIGHT // 2
 """The number of requests that may be in flight regardless of their rank."""
 _CHEAP_US = 1_000
-"""Requests that take no longer than this (µs) delay no others and need no estimate."""
+"""The duration (µs) up to which a request is too cheap to need a cost estimate."""
 _MAX_LANES = 20_000
 _RETRY_HINT = "Try again after the number of seconds in Retry-After."
 TIMEOUT = b"x-request-timeout-seconds"
@@ -37,7 +37,7 @@ DIRECT = b":direct"
 """Marks requests that the front door cannot count. No HTTP client can send this header."""
 _LENGTH = b"content-length"
 LONG = 32 * 1024 - 1
-"""A longer body (bytes) can have hundreds of rows, which take milliseconds or even seconds."""
+"""The body size (bytes) above which a request runs in a worker thread."""
 _LONG_SIZE = LONG.bit_length()
 _LONG_REQUEST_POOL = ThreadPoolExecutor(
     2, thread_name_prefix="tondo:long", initializer=unpin_thread
@@ -48,8 +48,8 @@ T = TypeVar("T")
 class Admitted(Deadline):
     """An admitted request, with its deadline and expected cost.
 
-    All interfaces answer a request inside a ``with`` block, in which it counts as in flight. It
-    does not count before, while its body arrives, because clients may be slow.
+    The request counts as in flight only inside its ``with`` block. Upload time is excluded, because
+    clients may be slow.
     """
 
     __slots__ = ("_admission", "_came", "_expected", "_lane", "_size", "_took")
@@ -86,10 +86,10 @@ class Admitted(Deadline):
     def __exit__(self, failure: object, *details: object) -> None:
         self.end(self._took // 1_000)
         if failure is None:
-            outcomes, took = self._lane.outcomes, self._clock.now() - self._came
+            outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._came
             outcomes.answered += 1
-            outcomes.latencies[(took * took).bit_length()] += 1
-            if took > self._lane.late_us:
+            outcomes.latencies[(latency_us * latency_us).bit_length()] += 1
+            if latency_us > self._lane.late_us:
                 outcomes.late += 1
 
     def check_cost(self, length: int) -> Admitted:
@@ -105,7 +105,7 @@ class Admitted(Deadline):
 
     @property
     def is_long(self) -> bool:
-        """Whether the request can have so many rows that it would delay others."""
+        """Whether the request is large enough to block the event loop."""
         return self._size > _LONG_SIZE
 
     async def answered(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
@@ -162,11 +162,11 @@ class _DirectRequest(Admitted):
 
 
 class Admission:
-    """Admits requests by their headers.
+    """Decides from a request's headers whether to admit it.
 
-    Normally this takes a look-up and a few comparisons. Further checks follow only for large
-    bodies, for models with half of all requests in flight, and if there is more work than time.
-    Long requests have a separate queue, so that a flood of them cannot crowd out short ones.
+    The fast path is one lookup and a few comparisons. The full capacity check runs only for large
+    bodies or under high load. Long requests have a separate queue, so they cannot starve short
+    ones.
     """
 
     def __init__(self, predictor: Predictor, clock: Clock) -> None:
@@ -231,12 +231,12 @@ class Admission:
         set_deadline(admitted)
         return admitted
 
-    def check_cost(self, lane: Lane, length: int, left: int) -> float:
-        """The expected cost of a request with that body length. Raises if it must be refused."""
+    def check_cost(self, lane: Lane, length: int, remaining_us: int) -> float:
+        """Returns a request's expected cost (µs). Raises if the request must be rejected."""
         size = length.bit_length()
         expected, waiting = lane.costs[size], self._queued_work(size)
-        if waiting + expected > left or self.in_flight >= _SOFT_LIMIT:
-            self._check_capacity(lane, length, left, waiting, expected, self._clock.now())
+        if waiting + expected > remaining_us or self.in_flight >= _SOFT_LIMIT:
+            self._check_capacity(lane, length, remaining_us, waiting, expected, self._clock.now())
         return expected
 
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
@@ -265,17 +265,17 @@ class Admission:
         return {m: (o.failed, dict(o.latencies)) for m, o in list(self._outcomes.items())}
 
     def busy(self) -> dict[str, int]:
-        """The time (µs) spent on each model since the last change of policies."""
+        """Returns the time (µs) spent on each model since the policies last changed."""
         lanes = list(self._lanes.items())
         return {lane.name: lane.took for subject, lane in lanes if subject.startswith("models/")}
 
     def spent(self, lane: Lane, cost: int) -> None:
-        """Charges a model for its time. Under overload, the largest users are refused first."""
+        """Charges processing time to a model. The heaviest consumers are shed first."""
         self._active.add(lane.name)
         lane.spend(cost, 1 / len(self._active), self._clock.now())
 
     def _queued_work(self, size: int) -> float:
-        """The work queued before a request; ``size`` is the bit length of its body length."""
+        """Returns the queued work (µs) ahead of a request in the given size bucket."""
         return self.waiting if size <= _LONG_SIZE else self.waiting_beside
 
     def _check_capacity(
@@ -305,29 +305,29 @@ class Admission:
         raise _with_retry_after(Overloaded(what, _RETRY_HINT), queue)
 
     def _open_rank(self, lane: Lane, now: int, is_long: bool) -> int:
-        """The rank of the next request in a lane. Raises Overloaded while that rank is closed."""
-        shedding, beside = self.shedding, self.shedding_beside
+        """Returns the next request's rank. Raises Overloaded if that rank is being shed."""
+        shedding, long_shedding = self.shedding, self.shedding_beside
         rank = rank_of(lane.tier, lane.is_over(1 / max(len(self._active), 1), now))
         is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANKS - rank) // RANKS
         if is_full:
             shedding.close(rank, now)
         closed = shedding if is_full or rank >= shedding.open(now) else None
-        if closed is None and rank >= beside.open(now) and is_long:
-            closed = beside
+        if closed is None and rank >= long_shedding.open(now) and is_long:
+            closed = long_shedding
         if closed is not None:
             what = f"the replica is overloaded and refuses requests of tier {lane.tier}"
             raise _with_retry_after(
                 Overloaded(what, _RETRY_HINT), closed.time_until_open(rank, now)
             )
-        if shedding.is_calm and beside.is_calm:
+        if shedding.is_calm and long_shedding.is_calm:
             self._active.clear()
         return rank
 
     def _note_lag(self, wait: int) -> bool:
-        """Records the lag of the event loop, but no more than requests have waited.
+        """Records the event loop lag, capped at the longest time that a request waited.
 
-        A late loop is no overload if no request arrived meanwhile, as with a single client. Only
-        HTTP requests have an arrival time; others may have waited for the whole lag.
+        Lag indicates overload only if requests were waiting. Only HTTP requests have an arrival
+        time, so other requests are assumed to have waited for the whole lag.
         """
         longest = BUSY.waited() // 1_000
         if not self._has_untimed:
@@ -341,7 +341,7 @@ class Admission:
         self._paths, self._lanes = {}, {}
 
     def _lane(self, path: str) -> Lane:
-        """The lane of a model, the same for all interfaces, or of a feature service."""
+        """Returns the lane for a path's model or feature service, creating it if needed."""
         if len(self._paths) >= _MAX_LANES:
             self._reset_lanes()
         subject = subject_of(path)
@@ -361,7 +361,7 @@ class Admission:
 
 
 def headers_of(length: int, left_us: int | None = None) -> dict[bytes, bytes]:
-    """The HTTP headers that a request from another interface would have."""
+    """Builds the equivalent HTTP headers for a gRPC or Ray handle request."""
     headers = {_LENGTH: b"%d" % length, DIRECT: b""}
     if left_us is not None:
         headers[TIMEOUT] = b"%f" % (min(max(left_us, 1), DAY) / SECOND)

@@ -12,11 +12,10 @@ from tondo.serving.inputs.policy import ServingPolicy
 class Outcomes:
     """Request counters since the replica started.
 
-    ``answered`` includes those answered ``late``. The ``failed`` ones got no answer, through no
-    fault of the client. ``latencies`` has the number of answers by the bit length of their squared
-    latency in µs, so that each bucket ends at about 1.4 times the one before. The ``direct`` ones
-    are those that the front door cannot count: calls over gRPC and Ray handles, and the groups of
-    rows in an NDJSON stream.
+    ``answered`` counts successful requests, including ``late`` ones. ``failed`` counts server-side
+    failures. ``latencies`` is a histogram keyed by the bit length of the squared latency (µs), so
+    bucket bounds grow by a factor of about 1.4. The ``direct_*`` counters cover traffic that
+    HAProxy cannot count: gRPC calls, Ray handle calls and NDJSON batches.
     """
 
     __slots__ = ("answered", "direct_answered", "direct_failed", "failed", "late", "latencies")
@@ -27,7 +26,7 @@ class Outcomes:
         self.latencies: defaultdict[int, int] = defaultdict(int)
 
     def data(self) -> tuple[int, int, int]:
-        """Answered, failed and late requests."""
+        """Returns the successful, failed and late request counts."""
         return self.answered, self.failed, self.late
 
     def direct_data(self) -> tuple[int, int, int]:
@@ -41,7 +40,7 @@ _SMOOTHING = 16
 
 
 class Lane:
-    """The requests of one model. Times are in µs.
+    """The admission state of one model. Durations are in µs.
 
     ``costs`` has estimates by size, which is the bit length of the body length. An estimate falls
     at once and rises slowly, so that a request is refused for its cost only if it would be late
@@ -78,12 +77,12 @@ class Lane:
         self.filled = 0
 
     def update_estimate(self, size: int, cost: int) -> None:
-        """Updates the estimate for a size with the cost of a request."""
+        """Updates a size bucket's cost estimate with an observed cost."""
         estimate = self.costs[size]
         self.costs[size] = cost if cost < estimate else estimate + (cost - estimate) / _SMOOTHING
 
     def cost(self, size: int) -> float:
-        """The estimated cost of a request of that size."""
+        """Returns the estimated cost (µs) of a request in the given size bucket."""
         return self.costs[size] or self.short_us / max(self.short, 1)
 
     def doubt(self, size: int) -> None:
@@ -91,7 +90,7 @@ class Lane:
         self.costs[size] -= self.costs[size] / _SMOOTHING
 
     def spend(self, cost: int, share: float, now: int) -> None:
-        """Takes time from the model's token bucket, which refills with its share of all time."""
+        """Deducts ``cost`` from the model's token bucket, which refills at the rate ``share``."""
         self.tokens = max(self._tokens_at(share, now) - cost, -_BURST)
         self.filled = now
 

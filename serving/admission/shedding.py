@@ -1,4 +1,4 @@
-"""Decides which requests are refused under overload, least important first.
+"""Load shedding: rejects the lowest-priority requests first under overload.
 
 Each tier has two ranks: models that have used more than their share of the time are refused before
 the others. One number says how many ranks are open, so that no request is refused while a less
@@ -33,7 +33,7 @@ class LoopLag:
         self.is_watching = False
 
     def watch(self) -> None:
-        """Measures once, after 10 ms or as soon as the loop is free."""
+        """Schedules one lag measurement in 10 ms."""
         self._arm(asyncio.get_running_loop())
 
     def _arm(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -43,8 +43,8 @@ class LoopLag:
 
     def _measure(self, loop: asyncio.AbstractEventLoop) -> None:
         self.is_watching = False
-        late, worked = loop.time() - self._due, time.thread_time() - self._used
-        if self._on_lag(int(max(min(late, worked), 0.0) * SECOND)):
+        lag_s, cpu_s = loop.time() - self._due, time.thread_time() - self._used
+        if self._on_lag(int(max(min(lag_s, cpu_s), 0.0) * SECOND)):
             self._arm(loop)
 
 
@@ -55,7 +55,7 @@ _REOPEN_INTERVAL = 250 * MILLISECOND
 
 
 def rank_of(tier: int, is_over: bool) -> int:
-    """The rank of a request. Rank 0 is refused last."""
+    """Returns a request's priority rank. Rank 0 is shed last."""
     return 2 * (tier - 1) + is_over
 
 
@@ -76,7 +76,7 @@ class Shedding:
         self._ends = 0
 
     def heard(self, wait: int, now: int) -> None:
-        """Records how long a request has waited for its turn."""
+        """Records a request's queueing delay (µs)."""
         self.wait = wait
         if not self._ends - _INTERVAL <= now < self._ends + _INTERVAL + wait:
             self._min_wait, self._ends = wait, now + _INTERVAL
@@ -88,7 +88,7 @@ class Shedding:
             self._min_wait, self._ends = wait, now + _INTERVAL
 
     def open(self, now: int) -> int:
-        """The number of open ranks, starting with rank 0."""
+        """Returns the number of ranks that are currently admitted."""
         if self.is_calm:
             return RANKS
         self._since = min(self._since, now)  # the clock may have been set back
@@ -97,10 +97,10 @@ class Shedding:
         return min(reopened, RANKS)
 
     def close(self, rank: int, now: int) -> None:
-        """Closes this rank and all less important ones for a while."""
+        """Temporarily sheds this rank and all lower-priority ranks."""
         self._open = max(min(rank, self.open(now)), 1)
         self._since, self.is_calm = now, False
 
     def time_until_open(self, rank: int, now: int) -> int:
-        """How long a rank stays closed if the load does not increase."""
+        """Returns the time (µs) until a rank is admitted again, assuming no further overload."""
         return max(self._since + (rank + 1 - self._open) * _REOPEN_INTERVAL - now, 0)

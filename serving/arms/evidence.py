@@ -19,11 +19,11 @@ _log = logging.getLogger("tondo.serving")
 
 @dataclass(slots=True)
 class Tally:
-    """The requests to an arm, how many of them failed, were degraded or late, and its scores.
+    """The request counters and scores of one arm.
 
-    ``reason`` is the first failure. ``scores`` has the answers to requests that a shadow scored
-    too, if they are single numbers. Threads that count at the same moment may lose one request,
-    which is harmless.
+    ``reason`` describes the first failure. ``scores`` contains the scalar predictions for requests
+    that a shadow also scored. Updates are not locked, since an occasional lost increment is
+    harmless.
     """
 
     requests: int = 0
@@ -34,7 +34,7 @@ class Tally:
     scores: Sequence[float] = ()
 
     def fail(self, reason: str) -> None:
-        """Counts a failure. Later ones often only say that the model is suspended."""
+        """Counts a failure. Only the first reason is retained, as it is usually the root cause."""
         self.failed += 1
         self.reason = self.reason or reason
 
@@ -93,7 +93,7 @@ class Evidence:
             self._scores[arm].extend(pair[index] for pair in pairs)
 
     def data(self) -> dict[str, Any]:
-        """The tallies so far, by arm, as JSON data."""
+        """Returns each arm's tally as JSON data."""
         return {
             arm: {**tally.counts(), "reason": tally.reason, "scores": [*self._scores[arm]]}
             for arm, tally in list(self._tallies.items())
@@ -110,7 +110,7 @@ def is_complete(answer: JsonAnswer) -> bool:
 
 
 def merge_tallies(reports: Iterable[Mapping[str, Any]]) -> dict[str, Tally]:
-    """The sum of the data that several replicas reported."""
+    """Merges the replicas' reports into one tally per arm."""
     tallies = defaultdict[str, Tally](Tally)
     for report in reports:
         for arm, data in report.items():

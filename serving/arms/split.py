@@ -26,16 +26,14 @@ _HASH_RANGE = 1 << 64
 class Split:
     """A traffic split between a model's current version and its other arms.
 
-    ``shares`` has the share of units that each arm answers; the current version answers the rest.
-    With ``shadowed``, the arm ``shadow`` also scores a sample of the requests. ``by`` names the
-    entity keys and request fields that identify a unit; all entity keys if it is empty. Answers
-    that take longer than ``late_us`` count as late. The evidence about the arms belongs to one
-    ``stage``, and is reset for the next.
+    ``shares`` maps each arm to its fraction of units; the current version serves the rest. If
+    ``shadowed`` is set, the ``shadow`` arm also scores a sample of requests. ``by`` lists the
+    entity keys and request fields that identify a unit (default: all entity keys). Responses slower
+    than ``late_us`` count as late. Statistics are reset when ``stage`` changes.
 
-    With an ``arm_salt``, ``salt`` only says which units take part, and this one which arm each of
-    them gets, so that two experiments in a row do not treat the same units. An arm then answers
-    only requests about a single unit: those about several would rarely all fall into a small arm,
-    and arms with different shares could not be compared.
+    If ``arm_salt`` is set, ``salt`` selects the participating units and ``arm_salt`` assigns them
+    to arms, so consecutive experiments are independent. Arms then serve only single-unit requests:
+    multi-unit requests would rarely land in a small arm, which would bias comparisons.
     """
 
     model: str

@@ -85,16 +85,16 @@ class Trial:
     ) -> JsonAnswer:
         """Predicts with the rows' arm, falling back to the current version on failure.
 
-        A request that the current version cannot answer either says nothing about the arm.
-        Otherwise one caller's bad requests could end a rollout.
+        A failure counts against the arm only if the current version succeeds. Otherwise, one
+        client's invalid requests could abort a rollout.
         """
         arm, failure = self._assignment.arm_of(rows, keys), None
         started = perf_counter_ns()
         if arm != CURRENT:
             try:
-                answer = self._call_arm(arm, ask)
-                if is_complete(answer):
-                    return answer
+                response = self._call_arm(arm, ask)
+                if is_complete(response):
+                    return response
             except NeedsThread:
                 raise
             except NotLoaded as not_loaded:
@@ -105,11 +105,11 @@ class Trial:
                 failure = error
         baseline: Sequence[Any] = ()
         try:
-            answer = self._call_arm(CURRENT, ask)
-            baseline = answer["predictions"][:_MAX_SHADOW_ROWS]
+            response = self._call_arm(CURRENT, ask)
+            baseline = response["predictions"][:_MAX_SHADOW_ROWS]
             if failure is not None:
                 self._evidence.fail(arm, failure)
-            return answer
+            return response
         except NotLoaded:
             raise  # no version was called yet
         except Exception as error:
@@ -121,7 +121,7 @@ class Trial:
                 self._turns.offer(partial(self._score, ask, baseline))
 
     def data(self) -> dict[str, Any]:
-        """The evidence so far, as JSON data."""
+        """Returns the current stage's statistics as JSON data."""
         return {"stage": self.split.stage, "since": self._since, "arms": self._evidence.data()}
 
     def _call_arm(self, arm: str, predict: PredictFn, max_rows: int | None = None) -> JsonAnswer:

@@ -1,4 +1,4 @@
-"""Chooses the number of replicas by their load, because requests differ too much in cost.
+"""Autoscales replicas by utilization, since request counts are a poor measure of load.
 
 Serve's controller calls ``ByBusyTime`` ten times a second. This module is sent to it as pickled
 code, and therefore imports nothing else from Tondo.
@@ -16,7 +16,7 @@ METRIC = "tondo_busy_share"
 IMPORTANT_MODEL_METRIC = "tondo_has_important_model"
 """The metric that is 1 if a replica serves a model of tier 1 or 2."""
 TARGET_LOAD = 0.6
-"""The target load of a replica, as a share of one core. The rest is for bursts of requests."""
+"""The target utilization of a replica, as a fraction of one core. The rest is headroom."""
 
 ReplicaHistory = Sequence[tuple[float, int]]
 """The history of required replica counts as (start time in s, count), oldest first."""
@@ -38,7 +38,7 @@ def update_history(
 
 
 def stabilize(history: ReplicaHistory, current: int, now: float, up_s: float, down_s: float) -> int:
-    """The number of replicas to run, given that ``current`` are running.
+    """Returns the target replica count after applying the stabilization windows.
 
     It rises to the smallest number needed within the last ``up_s`` seconds, and falls to the
     largest number needed within the last ``down_s``, so that short changes of load have no effect.
@@ -67,7 +67,7 @@ class ByBusyTime:
         self._redundant = redundant
 
     def __call__(self, context: Any) -> tuple[int, dict[str, Any]]:
-        """The number of replicas and the new policy state, from an ``AutoscalingContext``."""
+        """Returns the target replica count and the new policy state."""
         current, now = context.target_num_replicas, context.current_time
         busy = context.aggregated_metrics.get(METRIC)
         if not busy:

@@ -21,10 +21,10 @@ _INFO_BYTES, _LAST_DATA_RECEIVED = 56, 52
 
 
 class BusyLoop:
-    """The load of a process's event loop. For a short request it takes a comparison or two.
+    """Tracks the event loop's load with minimal overhead.
 
-    ``answering`` is the time (ns) spent on requests so far, ``refused`` the time that refused ones
-    would have taken.
+    ``answering`` is the total time (ns) spent serving requests. ``refused`` is the estimated time
+    that rejected requests would have taken.
     """
 
     def __init__(self) -> None:
@@ -53,9 +53,9 @@ class BusyLoop:
         """
         if now - self._busy_until > _RECENT_NS:
             return now
-        waited = _waited_ms(connection) * 1_000_000
-        self._longest = max(self._longest, waited)
-        return now - waited
+        wait_ns = _waited_ms(connection) * 1_000_000
+        self._longest = max(self._longest, wait_ns)
+        return now - wait_ns
 
     def waited(self) -> int:
         """The longest time (ns) that a request has waited to be read since the last call."""
@@ -74,28 +74,30 @@ def _waited_ms(connection: Any) -> int:
     """The approximate time since the last bytes arrived; 0 if it is not known."""
     try:
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)
-        (waited,) = struct.unpack_from("=I", info, _LAST_DATA_RECEIVED)
+        (idle_ms,) = struct.unpack_from("=I", info, _LAST_DATA_RECEIVED)
     except (AttributeError, OSError, struct.error):  # no TCP, or not Linux
         return 0
-    return int(waited)
+    return int(idle_ms)
 
 
 Times = Sequence[int]
-"""In ns: the current time, the CPU time so far, and ``answering`` and ``refused`` of BusyLoop."""
+"""A load sample in ns: (wall time, CPU time, time serving requests, rejected work)."""
 
 
 def utilization(before: Times, after: Times) -> float:
-    """The seconds of work per second that a process received between two measurements.
+    """Returns a process's utilization between two samples.
 
     Work is the larger of the CPU time of the process and the time that its loop spent on requests,
     which includes waiting for a store.
     """
-    passed, used, answering, refused = (b - a for a, b in zip(before, after, strict=True))
-    return (max(used, answering) + refused) / passed if passed > 0 else 0.0
+    elapsed_ns, cpu_ns, serving_ns, rejected_ns = (
+        b - a for a, b in zip(before, after, strict=True)
+    )
+    return (max(cpu_ns, serving_ns) + rejected_ns) / elapsed_ns if elapsed_ns > 0 else 0.0
 
 
 def times() -> Times:
-    """The current measurements of this process."""
+    """Returns a load sample for this process."""
     return perf_counter_ns(), process_time_ns(), BUSY.answering, BUSY.refused
 
 
@@ -107,6 +109,6 @@ class BusyShare:
         self._before = now()
 
     def __call__(self) -> float:
-        """The load, as a share of one core."""
+        """Returns the utilization as a fraction of one core."""
         before, self._before = self._before, self._now()
         return utilization(before, self._before)

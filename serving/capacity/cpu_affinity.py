@@ -22,7 +22,7 @@ from pathlib import Path
 
 _CHECK_S = 10.0
 _MAX_WAIT_FRACTION = 0.25
-"""A loop that waits for its core for more than this share of the time moves to another."""
+"""The fraction of time spent in the run queue above which a loop moves to another core."""
 _MOVE_PROBABILITY = 0.5
 _SIBLINGS = "/sys/devices/system/cpu/cpu{}/topology/thread_siblings_list"
 _TIMES = Path("/proc/thread-self/schedstat")
@@ -48,7 +48,7 @@ def unpin_thread() -> None:
 
 
 def waited_ns() -> int:
-    """How long the calling thread has waited for a core so far; 0 if it is not known."""
+    """Returns the calling thread's total run queue wait (ns), or 0 if unavailable."""
     try:
         return int(_TIMES.read_text().split()[1])
     except (OSError, IndexError):
@@ -79,9 +79,9 @@ class Seat:
 
     def look(self) -> None:
         """Claims a core, or moves off a contended one, and checks again after 10 s."""
-        waited, before = self._waited(), self._before
-        self._before = waited
-        is_busy = waited - before > _MAX_WAIT_FRACTION * _CHECK_S * 1e9
+        wait_ns, previous_ns = self._waited(), self._before
+        self._before = wait_ns
+        is_busy = wait_ns - previous_ns > _MAX_WAIT_FRACTION * _CHECK_S * 1e9
         if self.core is not None:
             self._unpin_threads()
         if self.core is None or (is_busy and self._chance() < _MOVE_PROBABILITY):
@@ -123,7 +123,7 @@ def _shuffle_cores(cores: Iterable[int]) -> list[int]:
 
 
 def _siblings(core: int) -> list[int]:
-    """The logical CPUs of the same physical core; only ``core`` itself if they are not known."""
+    """Returns a core's hyperthread siblings, or ``[core]`` if the topology is unknown."""
     try:
         cpu_list = Path(_SIBLINGS.format(core)).read_text().strip()
     except OSError:

@@ -1,7 +1,7 @@
-"""Assigns models to replicas: some tiers, and some models, have dedicated replicas.
+"""Assigns models to shared or dedicated replicas.
 
-Load on one tier then does not take memory, queue slots or time from the others. The replicas of a
-tier answer under ``/t1`` to ``/t4``, the shared ones under the path without a prefix.
+Dedicated replicas isolate a tier or model from other traffic. A tier's replicas use a path prefix
+from ``/t1`` to ``/t4``; shared replicas use no prefix.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ EVERYWHERE = Place()
 
 
 def path_of(group: Whose) -> str:
-    """The path prefix of a tier's replicas. Those of a single model have none."""
+    """Returns a tier's path prefix, or an empty string for any other replica group."""
     return f"/t{group}" if group and isinstance(group, int) else ""
 
 
@@ -89,7 +89,7 @@ class Own:
 
 
 def supports_dedicated_replicas(model: str) -> bool:
-    """Whether a model's name has only one spelling in a path and is valid for HAProxy."""
+    """Whether a model name is safe to use unescaped in URLs and HAProxy's configuration."""
     return _SAFE_NAME.fullmatch(model) is not None
 
 

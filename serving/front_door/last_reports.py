@@ -1,4 +1,4 @@
-"""Waits for the last counts of the front doors, before they are stopped."""
+"""Waits for the proxies' final request counts before shutdown."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tondo.features.durations import SECOND
 from tondo.serving.front_door.report import Report
 
 _RUNNING = 10 * SECOND
-"""A front door whose report is this close to the newest one is taken to be running."""
+"""A proxy is considered alive if its report lags the newest report by at most this much."""
 _POLL_S = 0.05
 
 

@@ -1,4 +1,4 @@
-"""Observes one node's HAProxy from the process that runs it: its requests and its uptime.
+"""Monitors the requests and uptime of one node's HAProxy.
 
 The observer outlives each HAProxy process. They all log to one pipe, so nothing is lost when one is
 reloaded or killed, and a request never waits for a disk.
@@ -23,9 +23,9 @@ from tondo.serving.front_door.report import Report
 from tondo.serving.front_door.request_counts import Deployed, RequestCounts
 
 _PIPE_BYTES = 1024 * 1024
-"""Room for about 20,000 requests."""
+"""The log pipe's capacity, enough for about 20,000 requests."""
 _READ_S = 0.05
-"""Reading at intervals is cheaper than waking up for each line."""
+"""The log polling interval. Polling is cheaper than waking up for each line."""
 _PROBE_S, _RETRY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
 _SUSPEND_GAP = 30 * SECOND
 """A gap this long between two probes means that the machine was suspended."""
@@ -63,7 +63,7 @@ class Observer:
             self._counts.deploy(deployed)
 
     def report(self) -> Report:
-        """Everything that has been observed so far."""
+        """Returns the cumulative uptime and request counts."""
         with self._lock:
             self._read()
             return Report(self._id, self._probed_at, list(self._up), self._counts.totals())
@@ -107,7 +107,7 @@ class Observer:
                     )  # until this moment, when HAProxy closed the connection
 
     def _probe(self) -> bool:
-        """Whether HAProxy answers. Without replicas it answers 503, and logs those requests."""
+        """Checks that HAProxy responds. A 503 counts as up, since failed requests are logged."""
         self._connection.close()  # it may lead to a process that a reload has replaced
         try:
             self._connection.request("GET", "/-/healthz")

@@ -28,18 +28,18 @@ def prepare() -> None:
 
 
 def publish_deployed(deployed: Deployed) -> None:
-    """Tells all front doors which names are deployed."""
+    """Publishes the deployed model and chain names to all proxies."""
     _SHARED.put(_DEPLOYED, orjson.dumps(deployed))
 
 
 def reports() -> list[Report]:
-    """The latest report of each front door, including those that have ended."""
+    """Returns each proxy's latest report, including those of stopped proxies."""
     contents = (_SHARED.get(name) for name in _SHARED.names(_REPORTS))
     return [Report.decoded(content) for content in contents if content]
 
 
 def remove(report: Report) -> None:
-    """Removes the report of a front door that has ended."""
+    """Deletes a stopped proxy's report."""
     _SHARED.remove(f"{_REPORTS}{report.id}")
 
 

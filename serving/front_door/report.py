@@ -10,10 +10,10 @@ import orjson
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The observations of a front door, or of a replica, up to the time ``at`` (UTC µs).
+    """The uptime and request counts of a proxy or replica as of ``at`` (UTC µs).
 
-    ``up`` has the periods in which it accepted requests, in order. ``counts`` has the answered,
-    failed and late requests by model. They only grow, so reading a report twice does no harm.
+    ``up`` lists the uptime intervals in order. ``counts`` maps each model to its successful, failed
+    and late requests. Counts are cumulative, so processing a report is idempotent.
     """
 
     id: str
@@ -22,7 +22,7 @@ class Report:
     counts: Mapping[str, Sequence[int]]
 
     def encoded(self) -> bytes:
-        """The report as JSON."""
+        """Serializes the report to JSON."""
         return orjson.dumps(self)
 
     @classmethod

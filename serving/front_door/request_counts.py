@@ -36,10 +36,10 @@ def latency_slos(state: DesiredState) -> Deployed:
 
 
 class RequestCounts:
-    """The answered and failed requests of each model.
+    """Counts successful and failed requests per model.
 
-    Only deployed names and those that a replica has answered for are kept, so made-up names take no
-    memory. Redirects and the client's own mistakes are not counted.
+    Only deployed or successfully served names are tracked, which bounds memory use. Redirects and
+    client errors are ignored.
     """
 
     def __init__(self) -> None:
@@ -54,7 +54,7 @@ class RequestCounts:
         self._serving &= deployed.keys()
 
     def add(self, log: bytes) -> None:
-        """Counts complete lines of the log."""
+        """Parses complete log lines and updates the counts."""
         # Most lines are alike, so parsing each distinct one is much faster than parsing all.
         for line, times in Counter(log.split(b"\n")).items():
             if match := _LINE.fullmatch(line):
@@ -67,19 +67,19 @@ class RequestCounts:
         return {model: (answered[model], failed[model], 0) for model in {*answered, *failed}}
 
     def _count(
-        self, status: int, state: bytes, waited: int, note: bytes, path: bytes, times: int
+        self, status: int, state: bytes, wait_us: int, note: bytes, path: bytes, count: int
     ) -> None:
         model, has_version = _parse_route(path)
         if not model:
             return
         if state in _CLIENT_GAVE_UP:
-            has_failed = note != _UPLOADING and waited >= self._deployed.get(model, 0)
+            has_failed = note != _UPLOADING and wait_us >= self._deployed.get(model, 0)
         elif state in _RESPONSE_BROKE_OFF:
             has_failed = status == 200 or status in _FAILURES
         elif note == _EXCLUDED:
             return
         elif status == 200:
-            self._answered[model] += times
+            self._answered[model] += count
             self._serving.add(model)
             return
         elif status == 404:  # which is the right answer until a new model has been loaded
@@ -87,12 +87,12 @@ class RequestCounts:
         else:
             has_failed = status in _FAILURES and not state.startswith((b"C", b"c"))
         if has_failed and model in self._deployed:
-            self._failed[model] += times
+            self._failed[model] += count
 
 
 @lru_cache(maxsize=16_384)
 def _parse_route(path: bytes) -> tuple[str, bool]:
-    """The model of a prediction route, or "", and whether the path names a version."""
+    """Returns a path's model name (empty for other routes) and whether it pins a version."""
     # Like a replica, this decodes the whole path, and then the name once more.
     match = _PREDICTION.fullmatch(unquote(path.decode("latin-1")))
     return (unquote(match[1] or match[2]), bool(match[3])) if match else ("", False)

@@ -25,7 +25,7 @@ def to_model_layout(
     columns: Sequence[str],
     codes: Codes,
 ) -> NDArray[np.float64]:
-    """The values with the model's column order and codes. Raises BadInput if they do not fit."""
+    """Reorders columns and remaps category codes for the model. Raises BadInput on a mismatch."""
     numbers = values.astype(np.float64)
     if "columns" in parameters:
         # Indexing alone returns a column-major array, and runtimes get row-major ones elsewhere.
@@ -35,7 +35,7 @@ def to_model_layout(
         isinstance(categories, dict) and categories.keys() == codes.keys()
     ):
         names = ", ".join(codes) or "none"
-        raise BadInput(f"categories must name the model's categorical columns ({names})", _HINT)
+        raise BadInput(f"categories must list the model's categorical columns ({names})", _HINT)
     for name, model_codes in codes.items():
         column = numbers[:, columns.index(name)]
         if isinstance(categories, dict):
@@ -59,7 +59,7 @@ def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> li
 
 def _names(value: object, parameter: str) -> list[str]:
     if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
-        raise BadInput(f"the parameter {parameter} is not a list of strings", _HINT)
+        raise BadInput(f"the parameter {parameter} must be a list of strings", _HINT)
     return value
 
 
@@ -69,7 +69,7 @@ def _recode(
     categories: Sequence[str],
     model_codes: Mapping[str, int],
 ) -> None:
-    """Replaces the client's codes in place, as if it had sent the categories as text."""
+    """Remaps the client's category codes to the model's codes in place."""
     _check_codes(name, column, len(categories))
     mapping = np.array(
         list(map(category_encoder(model_codes), categories)), np.float64
@@ -83,6 +83,6 @@ def _check_codes(name: str, values: NDArray[np.float64], count: int) -> None:
     is_valid = np.isnan(values) | ((values >= 0) & (values < count) & (values == np.floor(values)))
     if not is_valid.all():
         raise BadInput(
-            f"{values[~is_valid][0]:g} is not a code of the column {name!r}",
+            f"{values[~is_valid][0]:g} is not a valid category code for column {name!r}",
             f"Send an index into its categories (0 to {count - 1}), or NaN for any other value.",
         )

@@ -18,9 +18,10 @@ _FORMAT_HINT = 'Send {"inputs": [{"name": …, "datatype": …, "shape": […], 
 
 @dataclass(frozen=True, slots=True)
 class InferRequest:
-    """A request: the client's id, tensors by name, and whether to return raw bytes.
+    """A parsed Open Inference Protocol request.
 
-    ``outputs`` has that flag for each requested output. If it is empty, all outputs are returned.
+    ``binary`` selects raw bytes as the default output encoding. ``outputs`` maps each requested
+    output to its own binary flag; if it is empty, all outputs are returned.
     """
 
     id: str
@@ -30,11 +31,11 @@ class InferRequest:
 
     @property
     def rows(self) -> int:
-        """The number of rows. Raises BadInput if the tensors differ in it."""
+        """The row count. Raises BadInput if the tensors have different row counts."""
         rows: set[int] = {tensor.values.shape[0] for tensor in self.tensors.values()}
         if len(rows) != 1:
             raise BadInput(
-                f"the inputs have {sorted(rows)} rows",
+                f"the inputs have different row counts: {sorted(rows)}",
                 "Send the same number of rows in every input.",
             )
         return rows.pop()
@@ -70,14 +71,14 @@ def _is_json(body: bytes) -> bool:
 
 
 def parse_infer_request(body: object, raw: RawBytes) -> InferRequest:
-    """Converts parsed JSON to a request. ``raw`` has the tensors without data in the JSON."""
+    """Builds a request from parsed JSON. ``raw`` contains the binary tensor data."""
     if not isinstance(body, dict) or not isinstance(body.get("inputs"), list):
-        raise BadInput("the body has no list of inputs", _FORMAT_HINT)
+        raise BadInput("the body must contain a list of inputs", _FORMAT_HINT)
     tensors = [read_tensor(item, raw) for item in body["inputs"]]
     raw.end()
     by_name = {tensor.name: tensor for tensor in tensors}
     if len(by_name) < len(tensors):
-        raise BadInput("two inputs have the same name")
+        raise BadInput("input names must be unique")
     binary = bool(_parameters(body).get("binary_data_output", False))
     return InferRequest(_id(body), by_name, binary, _outputs(body, binary))
 
@@ -97,7 +98,7 @@ def _json_size(header: bytes, body_size: int) -> int:
 def _id(body: Mapping[str, object]) -> str:
     request_id = body.get("id", "")
     if not isinstance(request_id, str):
-        raise BadInput("id is not a string")
+        raise BadInput("id must be a string")
     return request_id
 
 
@@ -105,7 +106,7 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
     """Maps each requested output to its binary flag. Raises BadInput for unknown outputs."""
     outputs = body.get("outputs") or []
     if not isinstance(outputs, list):
-        raise BadInput("outputs is not a list", f'Send [{{"name": "{PREDICTION}"}}].')
+        raise BadInput("outputs must be a list", f'Send [{{"name": "{PREDICTION}"}}].')
     is_binary = {}
     for output in outputs:
         name = output.get("name") if isinstance(output, dict) else output
@@ -115,7 +116,7 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
         if parameters.get("classification"):
             raise BadInput(
                 "classification is not supported",
-                f"The output {PREDICTED_CLASS!r} has the most probable class.",
+                f"Request the output {PREDICTED_CLASS!r} to get the most probable class.",
             )
         is_binary[name] = bool(parameters.get("binary_data", binary))
     return is_binary
@@ -124,5 +125,5 @@ def _outputs(body: Mapping[str, object], binary: bool) -> dict[str, bool]:
 def _parameters(item: Mapping[str, object]) -> Mapping[str, object]:
     parameters = item.get("parameters") or {}
     if not isinstance(parameters, dict):
-        raise BadInput("parameters is not an object")
+        raise BadInput("parameters must be an object")
     return parameters

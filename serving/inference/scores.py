@@ -27,7 +27,7 @@ INPUT = "features"
 def matrix_of(
     tensors: Mapping[str, Tensor], columns: tuple[str, ...], codes: Codes
 ) -> NDArray[np.float32]:
-    """The float32 matrix (rows, columns) of one tensor ``features``, or of one tensor per column.
+    """Builds a float32 matrix from a single ``features`` tensor or one tensor per column.
 
     Columns in ``codes`` are codes in the combined tensor, but strings in separate ones. Raises
     BadInput if columns are missing, unknown, of another type or of different lengths.
@@ -79,7 +79,7 @@ def values_of(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArra
 def _select_tensors(
     tensors: Mapping[str, Tensor], names: tuple[str, ...], valid_names: Sequence[str], hint: str
 ) -> list[Tensor]:
-    """The tensors with these names, in order. Raises BadInput if others are sent."""
+    """Returns the named tensors in order. Raises BadInput for missing or unknown inputs."""
     unknown = [name for name in tensors if name not in names]
     if unknown:
         raise BadInput(f"unknown input {unknown[0]!r}", suggest_names(unknown[0], valid_names))
@@ -158,7 +158,7 @@ class InferResult:
     answer: Answer = PROBABILITY
 
     def outputs(self) -> list[Tensor]:
-        """The outputs that the request asks for. Raises BadInput if the model does not have one."""
+        """Returns the requested output tensors. Raises BadInput for an unknown output."""
         names = self.request.outputs
         outputs = [Tensor(PREDICTION, "FP64", self.scores.astype("<f8", copy=False))]
         if self.answer.kind == "classes":
@@ -178,7 +178,7 @@ class InferResult:
 
     @property
     def parameters(self) -> Mapping[str, int | str]:
-        """The degradation as parameters of the protocol, which has no other field for it."""
+        """The degradation details, encoded as response parameters."""
         degradation = self.degradation
         if not degradation.level:
             return {}
@@ -192,11 +192,11 @@ class InferResult:
 def infer(
     predictor: Predictor, name: str, version: str, read: Callable[[], InferRequest]
 ) -> InferResult:
-    """Scores the request that ``read`` returns, with any version unless one is named.
+    """Scores the request returned by ``read``. A non-empty ``version`` pins the version.
 
-    If the model cannot answer, its fallback constant does, unless the request names a version. A
-    fallback model is not used, because the supplied features may mean something else to it. Raises
-    BadInput, Unavailable, UnknownModel, NotLoaded and DeadlinePassed.
+    If the model fails and no version is pinned, its fallback constant is returned. Fallback models
+    are not used, because they may interpret the features differently. Raises BadInput, Unavailable,
+    UnknownModel, NotLoaded and DeadlinePassed.
     """
     request = None
     try:

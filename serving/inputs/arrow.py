@@ -38,7 +38,7 @@ def read_table(body: bytes) -> pa.Table:
         table.validate(full=True)
     except (pa.ArrowException, OSError, ValueError, struct.error) as error:
         raise BadInput(
-            f"the body is not an Arrow stream: {error}", "Write it with pyarrow.ipc.new_stream."
+            f"the body is not an Arrow stream: {error}", "Use pyarrow.ipc.new_stream."
         ) from None
     if table.num_rows > MAX_ROWS:
         raise TooLarge(
@@ -50,7 +50,7 @@ def read_table(body: bytes) -> pa.Table:
 
 
 def request_of(shape: RequestShape, table: pa.Table) -> Request:
-    """Converts a table that has a column for each key and field.
+    """Builds a request from a table with one column per entity key and request field.
 
     ``at`` in the schema's metadata is the time of the request. Raises BadInput with the name of the
     first invalid column.
@@ -65,7 +65,7 @@ def request_of(shape: RequestShape, table: pa.Table) -> Request:
 
 
 def untyped_request(table: pa.Table) -> Request:
-    """Converts any table, for the fallback of a model that is not available."""
+    """Builds a request without schema validation, for an unavailable model's fallback."""
     types = zip(table.column_names, table.columns, strict=True)
     records = _records([field(name, from_arrow(column.type)) for name, column in types], table)
     return Request(tuple(map(Row, records, records)), _time(table))
@@ -92,7 +92,7 @@ def tensors_of(table: pa.Table) -> dict[str, Tensor]:
 def write_arrow_stream(
     columns: Mapping[str, pa.Array], metadata: Mapping[str, str | bytes]
 ) -> bytes:
-    """Writes a stream with these columns, and ``metadata`` as metadata of the schema."""
+    """Serializes columns and schema metadata to an Arrow IPC stream."""
     batch = pa.record_batch(dict(columns)).replace_schema_metadata(dict(metadata))
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, batch.schema) as stream:
@@ -103,7 +103,7 @@ def write_arrow_stream(
 
 def _refuse_duplicates(table: pa.Table) -> None:
     if len(set(table.column_names)) < len(table.column_names):
-        raise BadInput("two columns have the same name")
+        raise BadInput("column names must be unique")
 
 
 def _time(table: pa.Table) -> int | None:
@@ -189,7 +189,7 @@ def refuse_compressed(body: bytes) -> None:
     """
     for message in pa.ipc.MessageReader.open_stream(body):
         if _is_compressed(message.metadata.to_pybytes()):
-            raise BadInput("the record batches are compressed", "Write them uncompressed.")
+            raise BadInput("compressed record batches are not supported", "Disable compression.")
 
 
 def _is_compressed(header: bytes) -> bool:
@@ -216,7 +216,7 @@ class _Table:
         self._offsets = self._start - struct.unpack_from("<i", data, self._start)[0]
 
     def member(self, number: int) -> int:
-        """The position of a member, or 0 if the table does not have it."""
+        """Returns a field's byte offset, or 0 if the field is absent."""
         (size,) = struct.unpack_from("<H", self._data, self._offsets)
         position = 4 + 2 * number
         if position >= size:

@@ -30,7 +30,7 @@ class Row(NamedTuple):
 
 
 class Request(NamedTuple):
-    """The rows of a request, and its time (UTC µs) if it names one."""
+    """A request's rows and optional timestamp (UTC µs)."""
 
     rows: tuple[Row, ...]
     at: int | None
@@ -53,14 +53,14 @@ def too_large(size: int) -> TooLarge:
 
 
 def read_request(body: object) -> Request:
-    """Reads the rows of a native body. Raises BadInput if its structure is invalid.
+    """Parses a native request body. Raises BadInput if its structure is invalid.
 
-    Rows from other formats than JSON are already a Request.
+    A body that is already a ``Request`` is returned unchanged.
     """
     if type(body) is Request:
         return body
     if type(body) is not dict:
-        raise BadInput("the body is not a JSON object", _FORMAT_HINT)
+        raise BadInput("the body must be a JSON object", _FORMAT_HINT)
     at = parse_time(body["at"], '"at"') if "at" in body else None
     if "rows" in body:
         _refuse_unknown(body, ("rows", "at"))
@@ -71,7 +71,7 @@ def read_request(body: object) -> Request:
 
 def _rows(rows: object) -> tuple[Row, ...]:
     if type(rows) is not list or not rows:
-        raise BadInput('"rows" is not a list with at least one row', _FORMAT_HINT)
+        raise BadInput('"rows" must be a non-empty list', _FORMAT_HINT)
     if len(rows) > MAX_ROWS:
         raise TooLarge(f"the request has {len(rows)} rows", f"Send at most {MAX_ROWS} at a time.")
     if {*map(type, rows)} == {dict} and {*map(tuple, rows)} == {_ROW}:
@@ -83,7 +83,7 @@ def _rows(rows: object) -> tuple[Row, ...]:
 
 def _parse_list_row(row: object) -> Row:
     if type(row) is not dict:
-        raise BadInput("a row is not a JSON object", _FORMAT_HINT)
+        raise BadInput("a row must be a JSON object", _FORMAT_HINT)
     _refuse_unknown(row, _ROW)
     return _row(row)
 
@@ -95,7 +95,7 @@ def _row(row: dict[str, object]) -> Row:
 def _part(row: dict[str, object], name: str) -> Mapping[str, object]:
     part = row.get(name, _EMPTY)
     if not isinstance(part, dict):
-        raise BadInput(f'"{name}" is not a JSON object', _FORMAT_HINT)
+        raise BadInput(f'"{name}" must be a JSON object', _FORMAT_HINT)
     return part
 
 

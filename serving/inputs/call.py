@@ -15,9 +15,9 @@ JSON = b"application/json"
 
 @dataclass(frozen=True, slots=True)
 class ServedOperation:
-    """An API operation: its name in metrics and its handler function.
+    """An API operation, with its metric label and handler function.
 
-    An open operation needs no API key, and a cheap one no admission.
+    ``is_open`` skips authentication, and ``is_cheap`` skips admission control.
     """
 
     name: str
@@ -27,15 +27,15 @@ class ServedOperation:
 
 
 UNKNOWN = ServedOperation("other", is_cheap=True)
-"""A path or method that does not exist."""
+"""The placeholder operation for unknown paths and methods."""
 
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """A request in HTTP form. Other interfaces convert their requests to this form.
+    """A request in HTTP form, shared by all protocols.
 
-    ``arguments`` are those in the path. ``came`` is the arrival time (``perf_counter_ns``), 0 if it
-    is not known. If the request needs an ASGI scope, that also has what is in ``more_scope``.
+    ``arguments`` contains the path parameters. ``came`` is the arrival time (``perf_counter_ns``),
+    or 0 if unknown. ``more_scope`` lists extra entries for the ASGI scope.
     """
 
     path: str

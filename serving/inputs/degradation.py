@@ -1,8 +1,8 @@
 """Describes how degraded a prediction is, and which features are affected.
 
-Level 0: all values are as they should be. Level 1: some are older than they should be. Level 2:
-some are defaults, or missing because they could not be computed. Level 3: some come from a
-precomputed snapshot. Level 4: the model could not answer, and its fallback did.
+Level 0: no degradation. Level 1: some values are stale. Level 2: some are defaults or could not be
+computed. Level 3: some come from a precomputed snapshot. Level 4: the model failed and its fallback
+was used.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Degradation:
     snapshot: int = 0
 
     def data(self) -> PredictionDegradation:
-        """The degradation as it appears in a response."""
+        """Returns the ``degradation`` object of a response."""
         data: PredictionDegradation = {"level": self.level, "features": self.features}
         if self.snapshot:
             data["snapshot"] = format_rfc3339(self.snapshot)
@@ -60,14 +60,14 @@ def degradation_of(outputs: Sequence[str], served: Sequence[Served]) -> Degradat
 
 
 def _oldest(served: Sequence[Served]) -> int:
-    ages = [
+    timestamps = [
         row.at - age for row in served for tier, age in row.tiers.values() if tier == "snapshot"
     ]
-    return min(ages, default=0)
+    return min(timestamps, default=0)
 
 
 def has_no_features(served: Sequence[Served]) -> bool:
-    """Whether no store answered for any row, and some values have no default."""
+    """Whether every row's store reads failed, leaving features that have no default."""
     return all(not row.positions and _lacks_a_value(row) for row in served)
 
 

@@ -39,7 +39,7 @@ _EXAMPLES = {
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """An expected value: its name, its type, and the accepted types in JSON."""
+    """A request field's name, type, accepted JSON types and optional converter."""
 
     name: str
     dtype: str
@@ -48,7 +48,7 @@ class Field:
 
 
 def field(name: str, dtype: str) -> Field:
-    """Compiles the check of a field. ``null`` is valid for every type."""
+    """Builds the validator for a field. ``null`` is valid for every type."""
     kinds, convert = _rule(dtype)
     return Field(name, dtype, frozenset({*kinds, type(None)}), convert)
 
@@ -77,7 +77,7 @@ def read_fields(fields: Sequence[Field], row: Mapping[str, object], what: str) -
 
 
 def are_plain(fields: Sequence[Field], rows: Sequence[Mapping[str, object]]) -> bool:
-    """Whether ``read_fields`` would return all of these rows as they are.
+    """Whether all rows are valid and need no conversion.
 
     The check runs column by column and may give false negatives.
     """
@@ -98,28 +98,30 @@ def _is_plain(field: Field, values: Sequence[object]) -> bool:
 
 def parse_time(text: object, what: str = "time") -> int:
     """Converts an RFC 3339 time to UTC µs. Raises BadInput if it has no offset."""
-    moment = _parse_datetime(text, what)
-    if moment.tzinfo is None:
+    timestamp = _parse_datetime(text, what)
+    if timestamp.tzinfo is None:
         raise BadInput(
             f"{what} {text!r} has no UTC offset",
             "Add the offset: 2013-11-02T17:05:00Z or 2013-11-02T12:05:00-05:00.",
         )
     try:
-        moment.astimezone(UTC)
+        timestamp.astimezone(UTC)
     except OverflowError:
-        raise BadInput(f"{what} {text!r} is beyond the years 1 to 9999 in UTC") from None
-    since = moment - EPOCH
-    return (since.days * 86_400 + since.seconds) * _MICROSECOND + since.microseconds
+        raise BadInput(f"{what} {text!r} must be within the years 1 to 9999 in UTC") from None
+    since_epoch = timestamp - EPOCH
+    return (
+        since_epoch.days * 86_400 + since_epoch.seconds
+    ) * _MICROSECOND + since_epoch.microseconds
 
 
 _MAX_CANDIDATES = 200
-"""The most names to search for suggestions. Each comparison blocks the loop for 60 µs."""
+"""The maximum number of names searched for suggestions. Each takes 60 µs on the loop."""
 
 
 def suggest_names(name: str, known: Sequence[str]) -> str:
-    """A hint with similar names, or with the first known ones if there are none."""
+    """Returns a hint that suggests similar names, or lists valid names if none are close."""
     if len(known) > _MAX_CANDIDATES:
-        return f"Check the name: {len(known):,} others are known."
+        return f"Check the spelling. There are too many valid names to list ({len(known):,})."
     matches = get_close_matches(name, known, n=3, cutoff=0.5)
     if matches:
         return "Did you mean " + " or ".join(matches) + "?"

@@ -1,4 +1,4 @@
-"""Compiles a feature service for requests, once when a model loads."""
+"""Compiles a feature service's request schema when a model is loaded."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _MIN_COLUMNAR_ROWS = 32
 
 @dataclass(frozen=True, slots=True)
 class RequestShape:
-    """The keys and fields that a request must have, with their types, and the outputs.
+    """A feature service's request schema and output columns.
 
-    ``shared`` are the keys that are request fields too. A request may repeat them among its fields.
+    ``shared`` lists entity keys that are also request fields, and may be sent as both.
     """
 
     service: str
@@ -45,7 +45,7 @@ class RequestShape:
         return [self._row(row) for row in request.rows]
 
     def time(self, request: Request, now: int) -> int:
-        """The time for which a request is answered. Only a replay service lets requests set it."""
+        """Returns the as-of timestamp. Only replay services allow a request to set it."""
         if request.at is None:
             return now
         if not self.replay:
@@ -56,7 +56,7 @@ class RequestShape:
         return request.at
 
     def named(self, values: Sequence[object]) -> dict[str, object]:
-        """The features by column name, with times in RFC 3339."""
+        """Maps column names to feature values, formatting timestamps as RFC 3339."""
         return {
             name: _format_if_time(value) if i in self.times else value
             for i, (name, value) in enumerate(zip(self.outputs, values, strict=True))
@@ -71,7 +71,7 @@ class RequestShape:
     def _without_shared(
         self, request: Mapping[str, object], keys: Mapping[str, object]
     ) -> Mapping[str, object]:
-        """The fields without repeated keys. Raises BadInput if one has another value."""
+        """Drops fields that repeat an entity key. Raises BadInput if the values conflict."""
         repeated = [key for key in self.shared if key.name in request]
         values = {key.name: request[key.name] for key in repeated}
         for name, value in read_fields(repeated, values, "request field").items():
@@ -110,19 +110,19 @@ def _format_if_time(value: object) -> object:
     return format_rfc3339(value) if isinstance(value, int) else value
 
 
-def format_rfc3339(moment: int) -> str:
+def format_rfc3339(timestamp: int) -> str:
     """Formats UTC µs as RFC 3339."""
-    return (EPOCH + timedelta(microseconds=moment)).isoformat()
+    return (EPOCH + timedelta(microseconds=timestamp)).isoformat()
 
 
 _UNKNOWN = (None, None)
 
 
 def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, ServedProvenance]:
-    """For each feature its value, state and substitute, and the position and time of the read.
+    """Returns each feature's value and state, and where and when it was read.
 
-    ``tier`` is the cache or store that had the cells. ``age_s`` says how many seconds ago they were
-    read from the store.
+    ``tier`` is the cache or store that served the value. ``age_s`` is the number of seconds since
+    it was fetched from the store.
     """
     positions = {
         role: position_data(position.version, position.cut, position.offsets)
@@ -147,5 +147,5 @@ def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, ServedPr
 
 
 def position_data(version: int, cut: int, offsets: Sequence[int]) -> ServedPosition:
-    """One view's position as data: version, its cut (UTC µs) and the head offsets."""
+    """Serializes a view's read position: its version, cut (UTC µs) and head offsets."""
     return {"version": version, "cut": cut, "offsets": list(offsets)}

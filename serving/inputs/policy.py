@@ -16,12 +16,11 @@ _BUDGETS = {1: SECOND, 2: 2 * SECOND, 3: 5 * SECOND, 4: 30 * SECOND}
 
 @dataclass(frozen=True, slots=True)
 class ServingPolicy:
-    """The policy of one model, by its public name.
+    """The serving policy of one model, identified by its public name.
 
-    If ``deadline_us`` is 0, the tier's deadline applies. If the model cannot answer, the model
-    ``fallback`` does. If there is none or it fails too, the ``constant`` is returned. Answers that
-    take longer than ``late_us`` count as late. If several models answer together, ``chain`` says
-    how, as data.
+    If ``deadline_us`` is 0, the tier's default applies. If the model fails, the ``fallback`` model
+    is tried, and then ``constant`` is returned. Responses slower than ``late_us`` count as late.
+    ``chain`` is the serialized definition of a model chain.
     """
 
     model: str
@@ -35,7 +34,7 @@ class ServingPolicy:
 
     @property
     def budget_us(self) -> int:
-        """The time for requests that do not set their own deadline."""
+        """The default request timeout in µs."""
         return self.deadline_us or _BUDGETS[self.tier]
 
     @property
@@ -54,5 +53,5 @@ NO_POLICIES: Policies = {}
 
 
 def by_model(policies: Iterable[ServingPolicy]) -> Policies:
-    """The policies by model name."""
+    """Indexes policies by model name."""
     return {policy.model: policy for policy in policies}

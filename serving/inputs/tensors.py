@@ -44,14 +44,14 @@ class Tensor:
 
 
 class RawBytes:
-    """The bytes after the JSON in a body: the tensors without ``data``, in order."""
+    """A cursor over the binary tensor data that follows the JSON in a request body."""
 
     def __init__(self, content: memoryview) -> None:
         self._content = content
         self._at = 0
 
     def take(self, size: int, name: str) -> memoryview:
-        """The next ``size`` bytes. Raises BadInput if there are fewer."""
+        """Consumes the next ``size`` bytes. Raises BadInput if the data is truncated."""
         piece = self._content[self._at : self._at + size]
         if len(piece) < size:
             raise BadInput(
@@ -63,10 +63,10 @@ class RawBytes:
 
     def end(self) -> None:
         """Raises BadInput if there are bytes left."""
-        left = len(self._content) - self._at
-        if left:
+        remaining = len(self._content) - self._at
+        if remaining:
             raise BadInput(
-                f"{left:,} bytes after the last tensor belong to no input",
+                f"{remaining:,} bytes after the last tensor belong to no input",
                 "Set binary_data_size for each binary input.",
             )
 
@@ -74,7 +74,9 @@ class RawBytes:
 def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
     """Reads one member of ``inputs``. Raises BadInput with the reason if it is invalid."""
     if not isinstance(tensor, dict) or not isinstance(tensor.get("name"), str):
-        raise BadInput("an input is not an object with a name", 'Send {"name": …, "datatype": …}.')
+        raise BadInput(
+            "each input must be an object with a name", 'Send {"name": …, "datatype": …}.'
+        )
     name, datatype = tensor["name"], tensor.get("datatype")
     if not isinstance(datatype, str) or (datatype not in DATATYPES and datatype != TEXT):
         raise BadInput(
@@ -104,7 +106,7 @@ def text_array(texts: Sequence[object]) -> NDArray[np.object_]:
 
 
 def raw_bytes(tensor: Tensor) -> bytes:
-    """The values as raw bytes; a missing string is empty."""
+    """Serializes a tensor's values. Null strings are encoded as empty strings."""
     if tensor.datatype != TEXT:
         return tensor.values.tobytes()
     encoded = ((text or "").encode() for text in tensor.values.ravel())
@@ -114,18 +116,18 @@ def raw_bytes(tensor: Tensor) -> bytes:
 def _unpack_strings(name: str, rows: int, size: object, raw: RawBytes) -> list[bytes]:
     if type(size) is not int or size < 0:
         raise BadInput(f"input {name!r} has the invalid binary_data_size {size!r}")
-    content, at = raw.take(size, name), 0
-    texts: list[bytes] = []
-    while at + _LENGTH.size <= size and len(texts) < rows:
-        start = at + _LENGTH.size
-        at = start + _LENGTH.unpack_from(content, at)[0]
-        texts.append(bytes(content[start:at]))
-    if at != size:
+    content, offset = raw.take(size, name), 0
+    strings: list[bytes] = []
+    while offset + _LENGTH.size <= size and len(strings) < rows:
+        start = offset + _LENGTH.size
+        offset = start + _LENGTH.unpack_from(content, offset)[0]
+        strings.append(bytes(content[start:offset]))
+    if offset != size:
         raise BadInput(
             f"input {name!r}: these {size:,} bytes are not {rows:,} length-prefixed strings",
             "Prefix each string with its length as a 4-byte little-endian integer.",
         )
-    return texts
+    return strings
 
 
 def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np.object_]:
@@ -154,7 +156,8 @@ def _shape(name: str, shape: Any) -> tuple[int, ...]:
     is_shape = isinstance(shape, list) and 0 < len(shape) <= _MAX_RANK
     if not is_shape or not all(type(size) is int and size > 0 for size in shape):
         raise BadInput(
-            f"input {name!r} has the invalid shape {shape!r}", "Send sizes, such as [3, 5]."
+            f"input {name!r} has the invalid shape {shape!r}",
+            "Send positive dimensions, such as [3, 5].",
         )
     if shape[0] > MAX_ROWS:
         raise TooLarge(f"the input has {shape[0]} rows", f"Send at most {MAX_ROWS} at a time.")
@@ -164,18 +167,19 @@ def _shape(name: str, shape: Any) -> tuple[int, ...]:
 def _from_bytes(
     name: str, dtype: np.dtype[Any], shape: tuple[int, ...], size: object, raw: RawBytes
 ) -> NDArray[Any]:
-    needed = math.prod(shape) * dtype.itemsize
-    if type(size) is not int or size != needed:
+    expected_size = math.prod(shape) * dtype.itemsize
+    if type(size) is not int or size != expected_size:
         raise BadInput(
-            f"input {name!r} has binary_data_size {size!r}, but its shape needs {needed:,} bytes"
+            f"input {name!r} has binary_data_size {size!r}, but its shape needs "
+            f"{expected_size:,} bytes"
         )
-    return np.frombuffer(raw.take(needed, name), dtype).reshape(shape)
+    return np.frombuffer(raw.take(expected_size, name), dtype).reshape(shape)
 
 
 def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -> NDArray[Any]:
     """Converts nested or flat data in row-major order. Null becomes NaN if the datatype has it."""
     if not isinstance(data, list):
-        raise BadInput(f"input {name!r}: data is not a list")
+        raise BadInput(f"input {name!r}: data must be a list")
     _refuse_strings(name, data)
     try:
         values = np.array(data)
@@ -198,9 +202,9 @@ def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -
 
 
 def _refuse_strings(name: str, data: list[Any]) -> None:
-    """Raises BadInput for strings, because NumPy would make each value as wide as the longest one.
+    """Rejects strings, which NumPy would pad to the length of the longest value.
 
-    Only numbers can be added up, and that takes a fifth of the time of checking each type.
+    ``sum`` fails on non-numbers and is five times faster than checking each type.
     """
     try:
         for row in data if data and type(data[0]) is list else (data,):
@@ -228,7 +232,8 @@ def _cast(name: str, datatype: str, values: NDArray[Any]) -> NDArray[Any]:
     dtype = DATATYPES[datatype]
     if values.size and not _fits(values, dtype):
         raise BadInput(
-            f"input {name!r}: data has values outside {datatype}", "Send another datatype."
+            f"input {name!r}: data has values outside {datatype}",
+            "Use a datatype that can represent all values.",
         )
     with np.errstate(over="ignore"):
         return values.astype(dtype)

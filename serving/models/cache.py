@@ -41,9 +41,9 @@ Each time takes milliseconds, but without it the process would use twice the mem
 
 @dataclass(frozen=True, slots=True)
 class CacheCounts:
-    """Counts of events so far, and the number and bytes of the models in memory.
+    """The model cache's cumulative event counts and current size.
 
-    ``hits`` are uses of loaded models. ``refusals`` are loads for which there was no room.
+    ``refusals`` counts loads that were rejected for lack of memory.
     """
 
     hits: int = 0
@@ -77,7 +77,7 @@ class _Failure:
 
 
 class ModelCache:
-    """Loaded models by key. ``get`` returns a loaded model, ``load`` loads one.
+    """A cache of loaded models with a memory budget.
 
     The cache has its own threads for loading. A model that is evicted while in use stays in memory,
     and counts, until that use ends. Loaded models and those being loaded together never exceed
@@ -116,7 +116,7 @@ class ModelCache:
         self._threads = ThreadPoolExecutor(threads, "tondo:load", initializer=unpin_thread)
 
     def get(self, key: str) -> LoadedModel | None:
-        """The model if it is in memory. This counts as a use."""
+        """Returns a cached model and records the hit, or returns None on a miss."""
         entry = self._entries.get(key)
         if entry is None:
             return None
@@ -126,7 +126,7 @@ class ModelCache:
         return entry.model
 
     def peek(self, key: str) -> LoadedModel | None:
-        """The model if it is in memory, without counting a use."""
+        """Returns a cached model, or None, without recording a hit."""
         entry = self._entries.get(key)
         return None if entry is None else entry.model
 
@@ -137,8 +137,8 @@ class ModelCache:
     def load(self, desired: DesiredModel) -> Future[LoadedModel]:
         """Loads a model if necessary. All callers share the future, so never cancel it.
 
-        It fails with the error of loading, which it repeats for a while without another attempt, or
-        with Overloaded if models that are pinned or in use take the budget.
+        Load errors are cached for a backoff period. The future fails with Overloaded if pinned and
+        in-use models leave too little memory.
         """
         with self._condition:
             entry = self._entries.get(desired.key)
@@ -176,7 +176,7 @@ class ModelCache:
             self._released()
 
     def counts(self) -> CacheCounts:
-        """The current counts."""
+        """Returns a snapshot of the cache statistics."""
         with self._condition:
             return CacheCounts(
                 hits=self._hits + sum(entry.uses - 1 for entry in self._entries.values()),
@@ -224,7 +224,7 @@ class ModelCache:
             self._condition.notify_all()
 
     def _reserve(self, size: int) -> None:
-        """Takes bytes from the budget, and evicts other models if necessary."""
+        """Reserves memory for a model, evicting other models if necessary."""
         with self._condition:
             pinned = sum(e.bytes for key in self._pinned if (e := self._entries.get(key)))
             # Nothing is evicted for a model that would not fit anyway.
@@ -239,7 +239,7 @@ class ModelCache:
             self._cached += size
 
     def _make_room(self, size: int) -> bool:
-        """Evicts models, and waits until those in use are free before it evicts more."""
+        """Evicts models, waiting for in-use ones to be released before evicting more."""
 
         def has_room() -> bool:
             self._evict_until(lambda: self._cached + size <= self._budget)
@@ -268,7 +268,7 @@ class ModelCache:
         return True
 
     def _pop_victim(self, pinned: list[tuple[float, int, _Entry]]) -> str | None:
-        """Pops models from the queue up to the first that may be evicted, and returns its key."""
+        """Pops the lowest-value unpinned model and returns its key."""
         while self._queue:
             value, number, entry = heapq.heappop(self._queue)
             if not self._is_current(entry):
@@ -297,15 +297,15 @@ class ModelCache:
             self._condition.notify_all()
 
     def _record_failure(self, desired: DesiredModel, error: BaseException) -> None:
-        """Records a failure. The pause before the next attempt doubles each time."""
+        """Records a load failure and applies exponential backoff."""
         with self._condition:
             self._failures += 1
             self._cached -= desired.bytes
             self._free(desired.bytes)
-            before = self._failed.get(desired.key)
-            pause = min(before.pause * 2, _MAX_BACKOFF) if before else _MIN_BACKOFF
-            until = self._clock.now() + pause
-            self._failed[desired.key] = _Failure(copy.copy(error), pause, until)
+            previous = self._failed.get(desired.key)
+            backoff = min(previous.pause * 2, _MAX_BACKOFF) if previous else _MIN_BACKOFF
+            retry_at = self._clock.now() + backoff
+            self._failed[desired.key] = _Failure(copy.copy(error), backoff, retry_at)
 
 
 def _completed_future(model: LoadedModel) -> Future[LoadedModel]:
@@ -325,7 +325,7 @@ _EVENTS = ("hits", "loads", "failures", "refusals", "evictions")
 
 
 class ModelMemoryMetrics:
-    """``tondo_model_cache_total{event}``, ``tondo_models_loaded`` and ``tondo_model_bytes``."""
+    """Exports the model cache's event counts, model count and memory usage."""
 
     def __init__(self, counts: Callable[[], CacheCounts], exporter: MetricsExporter) -> None:
         self._counts = counts
@@ -347,10 +347,10 @@ class ModelMemoryMetrics:
 async def load_within_deadline(
     models: ModelCache, desired: DesiredModel
 ) -> LoadedModel | Unavailable:
-    """Loads a model, or returns the reason why it does not load. Raises DeadlinePassed."""
-    left = current_deadline().left()
+    """Returns the loaded model, or the load error. Raises DeadlinePassed on timeout."""
+    remaining_us = current_deadline().left()
     try:
-        async with asyncio.timeout(None if left > DAY else left / SECOND):
+        async with asyncio.timeout(None if remaining_us > DAY else remaining_us / SECOND):
             return await models.loaded(desired)
     except TimeoutError:
         raise DeadlinePassed(
@@ -367,5 +367,5 @@ async def load_within_deadline(
 
 
 def reason_of(error: BaseException) -> str:
-    """An error as text, for a status."""
+    """Formats an error for a status message."""
     return str(error) if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"

@@ -17,7 +17,7 @@ from tondo.serving.results import AnsweringModel, PredictionDegradation
 CHAIN = "chain"
 """The arm reported for a chain's predictions."""
 FLAGS = {"yes": True, "on": True, "no": False, "off": False}
-"""Words in conditions that match both that text and, as in YAML 1.1, a boolean."""
+"""Condition strings that also match a boolean, as in YAML 1.1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,19 +47,19 @@ def _all_match(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any
 
 
 def is_range(allowed: Sequence[Any]) -> bool:
-    """Whether the values of a condition are the two ends of a range of numbers."""
+    """Whether a condition is a numeric ``[min, max]`` range."""
     return len(allowed) == 2 and all(isinstance(end, int | float) for end in allowed)
 
 
 def _with_flags(part: Mapping[str, Any]) -> Part:
-    """A part whose conditions also have the booleans that their words can mean."""
+    """Builds a part, expanding strings such as "yes" so that they also match booleans."""
 
-    def extended(allowed: Sequence[Any]) -> list[Any]:
+    def add_booleans(allowed: Sequence[Any]) -> list[Any]:
         words = (value.lower() for value in allowed if isinstance(value, str))
         return [*allowed, *(FLAGS[word] for word in words if word in FLAGS)]
 
     conditions: dict[str, Any] = {
-        word: {name: extended(allowed) for name, allowed in part.get(word, {}).items()}
+        word: {name: add_booleans(allowed) for name, allowed in part.get(word, {}).items()}
         for word in ("when", "unless")
     }
     return Part(**{**part, **conditions})
@@ -83,7 +83,7 @@ class Chain:
 
     @classmethod
     def of(cls, data: Mapping[str, Any]) -> Chain:
-        """A chain from the data of its resource."""
+        """Builds a chain from its serialized resource."""
         return cls(tuple(map(_with_flags, data["parts"])), data["weights"])
 
 
@@ -177,7 +177,7 @@ class ChainRun:
         return sum(answers[name] * w for name, w in weights.items()) / sum(weights.values())
 
     def _fields(self) -> dict[str, Field]:
-        """The request fields, without those that a part reads from another one."""
+        """Returns the request fields that are not supplied by an earlier part."""
         return {
             spec.name: spec
             for part in self.chain.parts

@@ -1,6 +1,6 @@
-"""The desired state of a replica, which the control loop sends and the replica saves.
+"""A replica's desired state, as sent by the control loop.
 
-With the file, a replica can restart without the control loop. Its digest reveals damage.
+The state is saved with a checksum, so a replica can restart without the control loop.
 """
 
 from __future__ import annotations
@@ -19,17 +19,16 @@ from tondo.serving.arms.split import CURRENT, Split
 from tondo.serving.inputs.policy import ServingPolicy
 
 _MEMORY_PER_BYTE = 3
-"""The memory of a loaded model for each byte of its package: measured at 2.3 to 2.9 bytes."""
+"""The ratio of a loaded model's memory to its package size (measured: 2.3 to 2.9)."""
 
 
 @dataclass(frozen=True, slots=True)
 class DesiredModel:
-    """A model under its public name, with its version and package.
+    """A model version that a replica should serve.
 
-    Without a ``path``, a replica fetches the package by its digest.
-    ``bytes`` is the memory that the loaded model takes, 0 if it was not measured. ``tier`` is its
-    importance, from 1 (highest) to 4. ``arm`` is what the version is for: it is the current one of
-    its model, or one arm of a split. Models with the same ``key`` share one copy in memory.
+    If ``path`` is empty, the package is fetched by digest. ``bytes`` is the memory usage, or 0 if
+    unknown. ``tier`` is the priority, from 1 (highest) to 4. ``arm`` is the version's role in a
+    traffic split. Models with the same ``key`` share one copy in memory.
     """
 
     name: str
@@ -96,7 +95,7 @@ class DesiredState:
 
 
 def estimated_bytes(package: int) -> int:
-    """The memory that a model takes, from the size of its package."""
+    """Estimates a model's memory usage from its package size."""
     return max(package * _MEMORY_PER_BYTE, 1)
 
 

@@ -27,12 +27,12 @@ Score = Callable[[str, Check | None, Callable[..., ScoreResult], Rows, int], Sco
 
 
 class NoFeatures(ServingError, Unavailable):
-    """No store answered and the features have no defaults, so the model could only guess."""
+    """All store reads failed and the features have no defaults."""
 
 
 @dataclass(frozen=True, slots=True)
 class FallbackAnswer:
-    """The answer of a fallback. ``model`` is None for the constant."""
+    """A fallback's prediction. ``model`` is None if the fallback is a constant."""
 
     version: Version
     scored: ScoreResult
@@ -49,11 +49,10 @@ def predict_with_fallback(
     error: Exception,
     now: int,
 ) -> FallbackAnswer | None:
-    """The fallback's answer for a model that raised ``error``, or None if there is none.
+    """Predicts with the fallback of a model that raised ``error``, or returns None.
 
-    No fallback answers an invalid request or one whose deadline has passed. The fallback of a
-    fallback is not used. Raises BadInput if the body is invalid, and NotLoaded if the fallback is
-    not in memory.
+    Invalid and timed-out requests do not fall back, and fallbacks are not chained. Raises BadInput
+    if the body is invalid, and NotLoaded if the fallback is not in memory.
     """
     if policy is None or isinstance(error, NO_FALLBACK_ERRORS):
         return None
@@ -67,7 +66,7 @@ def predict_with_fallback(
 
 
 def fallback_constant(policy: ServingPolicy | None, error: Exception) -> ScoreResult | None:
-    """The constant for one row. Other models cannot use features that the client supplied."""
+    """Returns the fallback constant as a one-row result, or None if it does not apply."""
     if policy is None or policy.constant is None or isinstance(error, NO_FALLBACK_ERRORS):
         return None
     return _constant(policy, policy.constant, 1, _reason(policy, error)).scored
@@ -96,14 +95,14 @@ def _try_fallback_model(
 
 
 def _constant(policy: ServingPolicy, constant: float, rows: int, reason: str) -> FallbackAnswer:
-    """The constant for all rows. Its version is 0, because no model answered."""
+    """Returns the fallback constant for every row, labeled as version 0."""
     degradation = Degradation(4, {}, CONSTANT, reason)
     version = Version(policy.family or policy.model, 0, "fallback")
     return FallbackAnswer(version, ScoreResult([constant] * rows, [], degradation))
 
 
 def _reason(policy: ServingPolicy, error: Exception) -> str:
-    """One of a few fixed reasons why the model did not answer. Unexpected errors are logged."""
+    """Maps an error to a fallback reason, and logs unexpected errors."""
     if isinstance(error, NoFeatures):
         return "no features"
     if isinstance(error, UnknownModel | DidNotLoad):
@@ -115,7 +114,7 @@ def _reason(policy: ServingPolicy, error: Exception) -> str:
 
 
 def restrict_request(request: Request, plan: RequestShape) -> Request:
-    """The request with only the keys and fields that another model reads."""
+    """Drops the entity keys and request fields that ``plan`` does not use."""
     keys, fields = {key.name for key in plan.keys}, {field.name for field in plan.fields}
     rows = (Row(_only(row.entities, keys), _only(row.request, fields)) for row in request.rows)
     return request._replace(rows=tuple(rows))

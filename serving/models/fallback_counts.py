@@ -1,4 +1,4 @@
-"""Counts how often a model's fallback answered in its place."""
+"""Counts how often each model's fallback is used."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ class FallbackCounts:
         self._reasons: dict[str, str] = {}
 
     def add_fallback(self, model: str, reason: str) -> None:
-        """Counts an answer of a model's fallback."""
+        """Counts one response served by a model's fallback."""
         self._by_fallback[model] += 1
         self._reasons[model] = reason
 
     def take(self, has_fallback: Callable[[str], bool]) -> FallbackUse:
-        """Returns the counts of the models that have a fallback, and starts again from zero."""
+        """Returns and resets the counts for models that have a fallback."""
         answers, fallbacks, reasons = self.by_model, self._by_fallback, self._reasons
         self.by_model, self._by_fallback, self._reasons = Counter(), Counter(), {}
         return {

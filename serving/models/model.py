@@ -29,14 +29,14 @@ _SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
 Prepare = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
 Check = Callable[[], float]
-"""Scores a row that the model is known to accept; returns the seconds that the model took."""
+"""A health check that scores a known-good row and returns the duration in seconds."""
 
 
 class FeatureRowReader(Protocol):
     """Reads the features of many rows at once."""
 
     def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
-        """One ``Served`` per row, as of its time (UTC µs)."""
+        """Returns each row's features as of its timestamp in ``q`` (UTC µs)."""
         ...
 
 
@@ -44,15 +44,15 @@ class Runtime(Protocol):
     """Scores a float32 matrix of features."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
-        """The scores in the shape of the model's ``Answer``: one per row, or one per part."""
+        """Returns one score per row, or one per row and output for multi-output models."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """The model that answered: family, version number and arm.
+    """Identifies the model version and arm that produced a prediction.
 
-    ``answers`` is the type of its answers in the feature language.
+    ``answers`` is the prediction's data type in the feature language.
     """
 
     family: str
@@ -61,7 +61,7 @@ class Version:
     answers: DType = "float"
 
     def data(self) -> AnsweringModel:
-        """The version as it appears in a response."""
+        """Returns the ``model`` object of a response."""
         return {"family": self.family, "version": self.version, "arm": self.arm}
 
 
@@ -78,7 +78,7 @@ def _on_other_arm(version: Version, arm: str) -> Version:
 class ScoreResult(NamedTuple):
     """A request's predictions, with the features that they were computed from.
 
-    ``predictions`` are the results of ``Answer.plain``, ``classes`` those of ``Answer.likeliest``.
+    For classifiers, ``classes`` contains each row's most probable class.
     """
 
     predictions: list[Any]
@@ -123,7 +123,7 @@ class LoadedModel:
     """The checks of ``prepare`` by input, for requests that supply the inputs themselves."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
-        """The runtime's scores of a matrix. Raises CodeFailed for an invalid probability."""
+        """Scores a feature matrix. Raises CodeFailed for an invalid probability."""
         scores = self.runtime.predict(matrix)
         if self.checks_scores and (problem := self.answer.why_invalid(scores)):
             raise CodeFailed(problem)

@@ -1,4 +1,4 @@
-"""Makes a replica serve its desired state, without interruptions.
+"""Applies a desired state to a replica without downtime.
 
 A new version is loaded and verified before it replaces the old one. If that fails, the old version
 continues to serve and the status has the reason. Models without a previous version are loaded in
@@ -33,11 +33,11 @@ _log = logging.getLogger("tondo.serving")
 
 @dataclass(frozen=True, slots=True)
 class SlotStatus:
-    """The status of one model: the wanted version, the served one, and why they differ.
+    """A model's desired and serving versions, and the reason for any difference.
 
-    ``loaded`` says whether the model is in memory. If not, it is loaded on demand. ``evidence`` is
-    what was observed about the model's versions, if several answer. ``generation`` is that of the
-    state that the replica serves. ``transient`` says that the ``reason`` is a timeout or an outage.
+    If ``loaded`` is false, the model is loaded on demand. ``evidence`` contains per-arm statistics
+    during a traffic split. ``generation`` identifies the applied desired state. ``transient`` is
+    true if the failure was a timeout or an outage.
     """
 
     name: str
@@ -104,7 +104,7 @@ class ModelSlots:
         return self._desired
 
     def apply(self, desired: DesiredState) -> list[SlotStatus]:
-        """Serves a desired state. A state older than the current one changes nothing."""
+        """Applies a desired state, unless it is outdated, and returns the model statuses."""
         with self._applying:
             if desired.generation >= self._desired.generation:
                 slots = self._next_slots([with_size(model) for model in desired.models])
@@ -114,7 +114,7 @@ class ModelSlots:
             return self._statuses()
 
     def status(self) -> list[SlotStatus]:
-        """The status of every desired model. Loads that may succeed later are retried meanwhile.
+        """Returns each model's status, and retries failed loads in the background.
 
         Nothing else would retry them, because the control loop does not send the same state twice.
         """
@@ -124,9 +124,9 @@ class ModelSlots:
         return statuses
 
     def retry_loads(self) -> None:
-        """Loads the models that need a retry, and serves them.
+        """Retries failed model loads, and serves the models that succeed.
 
-        The cache spaces the attempts out. New states are applied while one is in progress.
+        The cache applies backoff. A retry does not block new desired states.
         """
         with self._retrying:
             failed = {status.name for status in self._statuses() if status.needs_retry}
@@ -203,13 +203,13 @@ class ModelSlots:
         return Loaded(models, services, refused, self._trials(desired.splits, models))
 
     def _trials(self, splits: Collection[Split], models: Collection[str]) -> dict[str, Trial]:
-        """The trial of each split, with its evidence so far unless the split has changed."""
+        """Returns a trial for each split, reusing the trials of unchanged splits."""
         trials = self._predictor.loaded.trials
-        before = {name: trial for name, trial in trials.items() if trial.split in splits}
+        unchanged = {name: trial for name, trial in trials.items() if trial.split in splits}
         self._shadows.count = max(sum(split.shadowed for split in splits), 1)
         now, load = self._predictor.clock.now(), self._cache.load
         return {
-            split.model: before.get(split.model) or Trial(split, self._shadows, load, now)
+            split.model: unchanged.get(split.model) or Trial(split, self._shadows, load, now)
             for split in splits
             if split.model in models
         }
@@ -218,7 +218,7 @@ class ModelSlots:
         current, previous = slot.current, slot.previous
         failure = None if current is None else self._cache.failure(current.key)
         model = None if current is None else self._cache.peek(current.key)
-        trouble = "" if model is None else model.trouble()
+        warning = "" if model is None else model.trouble()
         return SlotStatus(
             name=desired.name,
             wanted=desired.version,
@@ -226,7 +226,7 @@ class ModelSlots:
             digest=current.digest if current else "",
             previous=previous.version if previous else None,
             ready=current is not None and current.digest == desired.digest and failure is None,
-            reason=slot.reason or trouble if failure is None else reason_of(failure),
+            reason=slot.reason or warning if failure is None else reason_of(failure),
             loaded=model is not None,
             evidence=self._predictor.evidence(desired.name),
             generation=self._desired.generation,
@@ -235,7 +235,7 @@ class ModelSlots:
 
 
 def with_size(model: DesiredModel) -> DesiredModel:
-    """The model with its bytes, estimated from the size of its package if not measured."""
+    """Fills in a model's memory usage from its package size, if it was not measured."""
     if model.bytes:
         return model
     files = Path(model.path).rglob("*") if model.path else ()

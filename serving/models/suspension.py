@@ -1,8 +1,7 @@
-"""Suspends a model that is broken, but never because of what one caller sends.
+"""A circuit breaker for broken models that client requests alone cannot trip.
 
-Failed and late requests only raise a suspicion: they may be invalid or huge, have a short deadline,
-or have waited behind such a request. The model is then checked with a sample row of its own, which
-it answered when it was loaded. Only that check suspends it, and only that check brings it back.
+Failed or slow requests may be the client's fault, so they only trigger a health check. The check
+scores the model's sample row, and its result suspends or resumes the model.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ class WatchedModels:
             raise
 
     def took(self, name: str, latency_us: int) -> None:
-        """Starts watching a model whose answer was late."""
+        """Records a call's latency, and starts tracking the model if the call was late."""
         if name not in self._records and latency_us >= self._late_us(name):
             self._record(name).note(is_bad=True)
 
@@ -95,7 +94,7 @@ class WatchedModels:
         ).budget_us
 
     def _late_us(self, name: str) -> int:
-        """The time after which an answer is late: the longer deadline of model and request."""
+        """Returns the lateness threshold: the longer of the model and request timeouts."""
         return max(self._budget_us(name), current_deadline().left())
 
     def _record(self, name: str) -> _ModelHealth:
@@ -162,10 +161,10 @@ class _ModelHealth:
 
 
 def _is_suspicious(error: Exception, check: Check | None) -> bool:
-    """Whether the model may be at fault. Tondo's own errors are about the request or a store.
+    """Whether an error may be the model's fault, rather than the request's or a store's.
 
-    A model that hangs only ever shows as missed deadlines, but so does an impatient client. It
-    takes a check to tell them apart.
+    A timeout counts only if a health check can distinguish a hung model from a short client
+    deadline.
     """
     if isinstance(error, DeadlinePassed):
         return check is not None

@@ -24,18 +24,18 @@ from numpy.typing import NDArray
 from tondo.features.errors import BadInput
 
 _MAX_OUTLIER_FRACTION = 0.01
-"""The largest share of the training values that a baseline leaves outside its limits."""
+"""The maximum fraction of training values that may fall outside a baseline's limits."""
 _DECILES = np.arange(0.1, 1.0, 0.1)
 
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """``counts[i]`` values are in ``(edges[i-1], edges[i]]``. Nulls and NaN are ``missing``.
+    """A histogram in which bin ``i`` covers ``(edges[i-1], edges[i]]``.
 
-    ``outside`` of the counted values are not in ``(limits[0], limits[1]]``; see ``Bins``.
-    ``commonest`` of them are the most frequent unknown text; None if texts were not told apart.
-    With ``codes``, every other value is outside too, and ``beyond`` counts only those past the
-    limits; it is None if they were not told apart.
+    ``missing`` counts nulls and NaN. ``outside`` counts values outside ``(limits[0], limits[1]]``
+    (see ``Bins``) and, if ``codes`` is set, unknown codes. ``beyond`` counts only the out-of-range
+    values, and ``commonest`` counts the most frequent unknown string. Both are None if they were
+    not tracked.
     """
 
     edges: tuple[float, ...]
@@ -51,7 +51,7 @@ class Histogram:
     def __post_init__(self) -> None:
         if len(self.counts) != len(self.edges) + 1:
             raise BadInput(
-                f"{len(self.edges)} edges make {len(self.edges) + 1} bins, not {len(self.counts)}"
+                f"{len(self.edges)} edges define {len(self.edges) + 1} bins, not {len(self.counts)}"
             )
 
     @property
@@ -75,7 +75,7 @@ class Histogram:
         )
 
     def count(self, values: NDArray[np.float64]) -> Histogram:
-        """The histogram of other values, with the same edges and limits."""
+        """Builds a histogram of ``values`` using this histogram's edges and limits."""
         beyond = None
         if self.codes and self.limits is not None:
             beyond = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
@@ -97,7 +97,7 @@ def is_new_code(
 
 
 def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, ...]:
-    """The inner decile edges of a reference, each an observed value; fewer if values repeat.
+    """Returns the distinct inner decile edges of a reference sample.
 
     No edge equals the largest value, so that no bin of the reference is empty.
     """
@@ -125,7 +125,7 @@ def _drop_nan(values: NDArray[np.float64]) -> NDArray[np.float64]:
 
 _SMOOTHING = 0.5
 _NOTABLE_SHARE = 0.01
-"""Messages mention the expected share of new values if it is at least this."""
+"""The smallest expected fraction of unseen values that messages mention."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,13 +146,12 @@ class DriftPolicy:
 
 @dataclass(frozen=True, slots=True)
 class FeatureDrift:
-    """A feature compared with its reference, over all rows or those of one ``segment``.
+    """The drift statistics of one feature, for all rows or for one ``segment``.
 
-    ``outside`` is the share of its values, apart from missing ones, that training never had:
-    numbers beyond the range, or new categories. It is None if the reference does not tell.
-    ``outside_expected`` is that share in new rows that are like the training rows: a model does not
-    know their rarest categories either. ``commonest`` is the share of the most frequent new
-    category, and ``beyond`` that of integer codes past the training range, if these are known.
+    ``outside`` is the fraction of non-null values that are out of range or unseen categories, and
+    ``outside_expected`` is the fraction expected without drift. ``commonest`` is the frequency of
+    the most common unseen category. ``beyond`` is the fraction of integer codes outside the
+    training range. Statistics that were not tracked are None.
     """
 
     feature: str
@@ -212,7 +211,7 @@ class FeatureDrift:
 
 @dataclass(frozen=True, slots=True)
 class DriftReport:
-    """All comparisons, largest PSI first; ``skipped`` features and segments have too few rows."""
+    """Drift results by descending PSI. ``skipped`` lists those with too few rows to test."""
 
     features: tuple[FeatureDrift, ...]
     skipped: tuple[str, ...]
@@ -225,7 +224,7 @@ class DriftReport:
         return tuple(feature for feature in self.features if feature.drifted)
 
     def merge(self, other: DriftReport) -> DriftReport:
-        """This report with the comparisons of other features."""
+        """Combines two reports that cover different features."""
         features = sorted((*self.features, *other.features), key=lambda feature: -feature.psi)
         return replace(self, features=tuple(features), skipped=(*self.skipped, *other.skipped))
 
@@ -278,15 +277,15 @@ def psi(reference: Histogram, window: Histogram) -> float:
 
 
 def psi_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:
-    """The PSI that is exceeded by chance with probability ``alpha``."""
+    """Returns the critical PSI value at significance level ``alpha``."""
     if not reference.present or not window.present:
         return math.inf
-    chance = chi_square_quantile(alpha, len(reference.counts) - 1)
-    return chance * (1 / reference.present + 1 / window.present)
+    critical_value = chi_square_quantile(alpha, len(reference.counts) - 1)
+    return critical_value * (1 / reference.present + 1 / window.present)
 
 
 def chi_square_quantile(alpha: float, degrees: int) -> float:
-    """The value that a χ² variable with integer degrees exceeds with probability ``alpha``."""
+    """Returns the χ² critical value for the upper-tail probability ``alpha``."""
     if degrees < 1:
         return 0.0
     low, high = 0.0, 2.0 * degrees - 4 * math.log(alpha) + 4
@@ -356,16 +355,16 @@ def _commonest_threshold(
     return max(_upper_bound(expected, error, alpha * expected), rows / reference.present + floor)
 
 
-def _upper_bound(share: float, error: float, alpha: float) -> float:
-    """The upper bound of a share whose arcsine transform has this standard error."""
-    angle = math.asin(math.sqrt(share)) - NormalDist().inv_cdf(alpha) * error
+def _upper_bound(fraction: float, error: float, alpha: float) -> float:
+    """Returns an upper confidence bound for a proportion, using the arcsine transform."""
+    angle = math.asin(math.sqrt(fraction)) - NormalDist().inv_cdf(alpha) * error
     return math.sin(min(angle, math.pi / 2)) ** 2
 
 
 def _outside_threshold(
     reference: Histogram, window: Histogram, alpha: float, floor: float
 ) -> float:
-    """The share of values outside the limits that chance exceeds with at most ``alpha``.
+    """Returns the critical fraction of out-of-range values at significance level ``alpha``.
 
     Of any distribution, 2 / (N + 1) lies beyond the range of N values on average. The shares are
     compared after the arcsine transform, whose variance does not depend on them; a third value
@@ -383,7 +382,7 @@ def _outside_threshold(
 def _missing_floor(
     reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> float:
-    """The smallest change of the missing rate that counts.
+    """Returns the smallest change in the missing rate that is reported as drift.
 
     Where training had few missing values or none, it is enough that their share doubles. The normal
     approximation fails for such small counts, so they also have to pass the arcsine bound.
@@ -392,8 +391,10 @@ def _missing_floor(
         return min(policy.missing_floor, policy.outside_floor)
     error = math.sqrt(1 / reference.total + 1 / window.total) / 2
     expected = min(1.0, (reference.missing + 3) / reference.total)
-    chance = _upper_bound(expected, error, alpha) - _missing_rate(reference)
-    return min(policy.missing_floor, max(policy.outside_floor, _missing_rate(reference), chance))
+    noise_margin = _upper_bound(expected, error, alpha) - _missing_rate(reference)
+    return min(
+        policy.missing_floor, max(policy.outside_floor, _missing_rate(reference), noise_margin)
+    )
 
 
 def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:

@@ -27,7 +27,7 @@ Counts = NDArray[np.int64]
 NamedCounts = tuple[tuple[str, ...], Counts]
 """The names of inputs and scores, and a row of counts for each."""
 Watch = Callable[[Matrix, NDArray[np.float64]], None]
-"""Takes the matrix and the scores of a request."""
+"""A callback that receives a request's feature matrix and scores."""
 SCORE = "score"
 """The name of the model's own score among the columns of a monitor."""
 _MAX_BUFFERED_ROWS = 32
@@ -73,7 +73,7 @@ class WatchedColumns:
         object.__setattr__(self, "_steps", tuple(steps))
 
     def counts(self, matrix: Matrix, scores: NDArray[np.float64]) -> Counts:
-        """The number of values in each bin, with a row for each; the last bin is of missing ones.
+        """Returns one row of bin counts per column. The last bin counts missing values.
 
         This compares all columns with their next edge at a time, since most calls have few rows.
         """
@@ -125,7 +125,7 @@ def watched_columns(
 
 
 def histogram_from_counts(reference: Histogram, counted: Sequence[int]) -> Histogram:
-    """A row of counts as a histogram with the bins of the training data."""
+    """Converts a row of counts to a histogram with the reference's bins."""
     bins, missing = len(reference.counts), counted[-1]
     if reference.limits is None:
         return replace(reference, counts=tuple(counted[:bins]), missing=missing)
@@ -144,7 +144,7 @@ def histogram_from_counts(reference: Histogram, counted: Sequence[int]) -> Histo
 
 
 def reference_histogram(bins: Bins) -> Histogram:
-    """A package's bins as a reference histogram."""
+    """Converts a package's training bins to a histogram."""
     histogram = Histogram(
         bins.edges, bins.counts, bins.missing, bins.limits, bins.outside, codes=bins.codes
     )
@@ -164,7 +164,7 @@ def _outputs(column: MatrixColumn) -> list[str]:
 
 
 def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
-    """The edges as float32, like the values in a matrix, except where these would be too coarse."""
+    """Converts bin edges to float32, skipping columns that would lose too much precision."""
     narrowed = {}
     for name, bins in histograms.items():
         if any(abs(code) >= _MAX_EXACT_INT for code in bins.codes):
@@ -182,7 +182,7 @@ def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
 
 
 def _shows_range(limits: Matrix) -> bool:
-    """Whether float32 tells values beyond the limits from those within them."""
+    """Whether float32 is precise enough to detect out-of-range values."""
     if not limits.size or not np.isfinite(limits).all():
         return True
     low, high = limits.tolist()
@@ -192,7 +192,7 @@ def _shows_range(limits: Matrix) -> bool:
 
 
 def _resolves_bins(wide: NDArray[np.float64], narrow: Matrix) -> bool:
-    """Whether float32 tells the values of different bins apart."""
+    """Whether float32 is precise enough to distinguish adjacent bins."""
     steps = np.spacing(np.abs(narrow))
     if len(wide) == 1:  # the bins may be two whole numbers
         return bool(steps[0] <= 1)
@@ -209,7 +209,7 @@ class _PendingRequests:
 
 
 class InputCounts:
-    """The counts of all models in a replica since they were last taken, by package digest."""
+    """Accumulates a replica's input and score histograms, keyed by package digest."""
 
     def __init__(self) -> None:
         self._waiting: set[_PendingRequests] = set()

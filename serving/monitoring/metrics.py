@@ -25,7 +25,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 class MetricsExporter(Protocol):
-    """Exports aggregated metrics. Labels must have few values, so never a key or a model."""
+    """Exports aggregated metrics. Labels must have low cardinality: no keys or model names."""
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
         """Adds to a counter."""
@@ -64,7 +64,7 @@ class BatchedMetrics:
         self._counted: deque[tuple[str, tuple[tuple[str, str], ...]]] = deque(maxlen=_CAPACITY)
 
     def answered(self, route: str, status: int, latency_us: float) -> None:
-        """Records an answered request."""
+        """Records a completed request's status and latency."""
         self._answers.append((route, status, latency_us))
 
     def states(self, states: list[str]) -> None:
@@ -76,7 +76,7 @@ class BatchedMetrics:
             self._states.append(states)
 
     def count(self, name: str, **labels: str) -> None:
-        """Counts a rare event. Its labels must have few distinct values."""
+        """Counts a rare event. Labels must have low cardinality."""
         self._counted.append((name, tuple(labels.items())))
 
     def flush(self) -> None:

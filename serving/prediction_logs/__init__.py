@@ -1,1 +1,1 @@
-"""The prediction log: predictions and their feature values, on the way to the lake."""
+"""Logs predictions and their feature values to the lake."""

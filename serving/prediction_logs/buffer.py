@@ -31,9 +31,9 @@ _VARIANT = re.compile(r"_v[0-9a-f]{8}$")
 
 @dataclass(slots=True)
 class _PackedEntry:
-    """A packed entry, with the version and plan that it shares with others.
+    """A serialized log entry with its model version and request schema.
 
-    It does not refer to the model, which may have to leave the memory before the record is written.
+    The entry does not reference the model, so the model can be evicted before it is written.
     """
 
     version: Version
@@ -44,7 +44,7 @@ class _PackedEntry:
 
 @dataclass(frozen=True, slots=True)
 class LogCounts:
-    """The rows so far: written, dropped, and waiting in the buffer."""
+    """The numbers of written, dropped and buffered prediction log rows."""
 
     written: int
     dropped: int
@@ -52,18 +52,18 @@ class LogCounts:
 
 
 class NoLog:
-    """Records nothing, for a replica without a prediction log."""
+    """A no-op prediction log, used when logging is disabled."""
 
     def record(self, entry: PredictionEntry) -> None:
         """Ignores the entry."""
 
 
 class BufferedLog:
-    """Collects predictions in memory and writes them in batches from a background thread.
+    """Buffers predictions and writes them in batches from a background thread.
 
-    ``rate`` is the fraction of entities to log, from 0 to 1. An entity is logged always or never.
-    ``capacity`` is in rows of about a kilobyte; the default is enough for two busy seconds.
-    With ``writes_through``, a record is written before its answer is sent: the process may end.
+    ``rate`` is the fraction of entities to log; sampling is deterministic by entity key.
+    ``capacity`` is in rows of about 1 KB, and the default covers two seconds of peak traffic.
+    During shutdown, ``writes_through`` flushes each record before its response is sent.
     """
 
     def __init__(self, sink: SpoolSink, *, rate: float = 1.0, capacity: int = 200_000) -> None:
@@ -82,7 +82,7 @@ class BufferedLog:
         self.writes_through = False
 
     def record(self, entry: PredictionEntry) -> None:
-        """Adds an answer to the next batch, or counts it as dropped if the buffer is full."""
+        """Buffers a prediction, or counts it as dropped if the buffer is full."""
         if self._bound < _HASH_RANGE and not _is_sampled(entry, self._bound):
             return
         rows = len(entry.rows)
@@ -97,7 +97,7 @@ class BufferedLog:
         if has_room:
             self._records.append(record)
         else:
-            self._refuse(rows, BufferError(f"the buffer already has {self._capacity} rows"))
+            self._refuse(rows, BufferError(f"the buffer is full ({self._capacity} rows)"))
         if self.writes_through:
             self.flush()
 
@@ -117,7 +117,7 @@ class BufferedLog:
         return self.counts()
 
     def counts(self) -> LogCounts:
-        """The counts so far."""
+        """Returns the written, dropped and buffered row counts."""
         return LogCounts(self._written, self._failed + self._refused, self._waiting())
 
     def close(self) -> LogCounts:
@@ -167,7 +167,7 @@ class BufferedLog:
 
 
 def table_name(family: str) -> str:
-    """The lake table of a family's predictions."""
+    """Returns the name of a model family's prediction table."""
     return LOG_PREFIX + "".join(c if c.isalnum() else "_" for c in family)
 
 

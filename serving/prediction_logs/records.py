@@ -1,12 +1,10 @@
-"""The records of the prediction log: packed in the replica, converted to a table by the writer.
+"""Serializes prediction log records in the replica, and decodes them in the writer.
 
-The conversion to columns would compete with requests for the interpreter lock, so the replica only
-packs records, which takes a few microseconds. A batch is a MessagePack stream: first the values
-that all its records share (``BatchOrigin``), then the records.
+Building columns would compete with requests for the GIL, so the replica only packs records. A batch
+is a MessagePack stream: a ``BatchOrigin`` header followed by the records.
 
-Defaults are stored as null: states that are all ``value``, and substitutes that are all
-``none``. Batches of earlier releases have them as well. Answers that are kept by entity are packed
-like that, and only the writer makes rows of them.
+All-``value`` states and all-``none`` substitutes are stored as null, although older releases wrote
+them in full. Features grouped by entity stay grouped until the writer expands them.
 """
 
 from __future__ import annotations
@@ -59,7 +57,7 @@ _FIXED: tuple[tuple[str, pa.DataType], ...] = (
 
 @dataclass(slots=True)
 class PredictionEntry:
-    """One answered request. Times are in UTC µs."""
+    """The prediction log entry for one request. Timestamps are in UTC µs."""
 
     request_id: str
     version: Version
@@ -72,7 +70,7 @@ class PredictionEntry:
 
 @dataclass(frozen=True, slots=True)
 class BatchOrigin:
-    """The values that all records of a batch share: model version, inputs and features."""
+    """A batch header: the model version and schema shared by all of its records."""
 
     service: str
     family: str
@@ -87,20 +85,20 @@ class BatchOrigin:
 
     @property
     def schema(self) -> pa.Schema:
-        """The columns of the table: those of every log, then one per feature."""
+        """The table schema: the standard log columns, followed by one column per feature."""
         features = zip(self.outputs, self.dtypes, strict=True)
         fixed = {**dict(_FIXED), PREDICTION: to_arrow(self.answers)}
         return pa.schema([*fixed.items(), *((name, to_arrow(dtype)) for name, dtype in features)])
 
     @property
     def columns(self) -> str:
-        """An identifier for the columns. Batches with the same one fit into one table."""
+        """A schema fingerprint. Batches with the same fingerprint can share a table."""
         types = [self.outputs, self.dtypes, *([] if self.answers == "float" else [self.answers])]
         return hashlib.sha256(orjson.dumps(types)).hexdigest()[:16]
 
 
 def origin_of(version: Version, plan: RequestShape) -> BatchOrigin:
-    """The values that all records of a model version share."""
+    """Builds the batch header for a model version."""
     return BatchOrigin(
         plan.service,
         version.family,
@@ -115,12 +113,12 @@ def origin_of(version: Version, plan: RequestShape) -> BatchOrigin:
 
 
 def fixed_columns() -> frozenset[str]:
-    """The columns that every log has. The others are features."""
+    """Returns the names of the log's standard, non-feature columns."""
     return frozenset(name for name, _ in _FIXED)
 
 
 def pack_entry(entry: PredictionEntry) -> bytes:
-    """Packs an entry, into several records if it has many rows."""
+    """Serializes an entry, splitting a large one into several records."""
     if len(entry.rows) <= _MAX_RECORD_ROWS:
         return _pack_record(entry, 0)
     return b"".join(
@@ -129,7 +127,7 @@ def pack_entry(entry: PredictionEntry) -> bytes:
 
 
 def batch(origin: BatchOrigin, records: Iterable[bytes]) -> bytes:
-    """Joins records with the same origin to a batch."""
+    """Concatenates a header and serialized records into a batch."""
     return b"".join((_packer().pack(astuple(origin)), *records))
 
 
@@ -173,7 +171,7 @@ def _by_row(row: Served) -> tuple[object, ...]:
     return row.at, row.values, _non_default_states(row.states), substitutes, row.positions
 
 
-def _by_entity(many: ServedBatch) -> dict[str, object]:
+def _by_entity(features: ServedBatch) -> dict[str, object]:
     groups = [
         (
             group.role,
@@ -181,9 +179,9 @@ def _by_entity(many: ServedBatch) -> dict[str, object]:
             [(values, _non_default_states(states), at) for values, states, at, _ in group.entities],
             group.places,
         )
-        for group in many.groups
+        for group in features.groups
     ]
-    return {"at": many.at, "groups": groups}
+    return {"at": features.at, "groups": groups}
 
 
 def _non_default_states(states: list[str]) -> list[str] | None:
@@ -219,7 +217,7 @@ def _table(origin: BatchOrigin, records: Sequence[Any]) -> pa.Table:
 def _rows(
     origin: BatchOrigin, record: Any
 ) -> Iterator[tuple[tuple[object, ...], tuple[object, ...]]]:
-    """For each row, the fixed columns except those from the origin, and the features."""
+    """Yields each row's standard values, excluding header fields, and its feature values."""
     request_id, start, logged_at, latency_us, level, rows, predictions, served = record
     if isinstance(served, Mapping):
         served = _rows_of(served, len(rows))
@@ -244,22 +242,22 @@ def _rows(
         )
 
 
-def _rows_of(many: Mapping[str, Any], count: int) -> Iterator[tuple[object, ...]]:
-    """Converts the result of ``_by_entity`` to rows like those of ``_by_row``."""
-    order = [output for _, outputs, _, _ in many["groups"] for output in outputs]
+def _rows_of(features: Mapping[str, Any], count: int) -> Iterator[tuple[object, ...]]:
+    """Expands features grouped by entity into one tuple per row."""
+    order = [output for _, outputs, _, _ in features["groups"] for output in outputs]
     indexes = sorted(range(len(order)), key=order.__getitem__)
     for row in range(count):
         values: list[object] = []
         states: list[str] = []
         positions = {}
-        for role, outputs, entities, entity_index in many["groups"]:
+        for role, outputs, entities, entity_index in features["groups"]:
             entity_values, entity_states, position = entities[entity_index[row]]
             values += entity_values
             states += entity_states or ("value",) * len(outputs)
             if position is not None:
                 positions[role] = position
         in_order = tuple(values[i] for i in indexes)
-        yield many["at"], in_order, tuple(states[i] for i in indexes), None, positions
+        yield features["at"], in_order, tuple(states[i] for i in indexes), None, positions
 
 
 def _array(values: Any, dtype: pa.DataType) -> pa.Array:

@@ -1,10 +1,9 @@
-"""The spool between replicas and the lake, from which each record is committed exactly once.
+"""An on-disk spool that commits prediction records to the lake exactly once.
 
-A replica writes each batch to a file, and gives it its final name when it is complete. The
-committer first writes a note with the files of its next commit. It then appends them to the lake
-under the digest of their names, and deletes the files and the note. After a crash it finds the
-note: if the lake has the digest, it only cleans up, otherwise it appends the same files again. A
-file that cannot be read is renamed, and does not block the others.
+Replicas write each batch to a file atomically. The committer lists the next commit's files in a
+manifest, appends them to the lake under a digest of their names, and then deletes the files and the
+manifest. After a crash, it repeats the append only if the lake lacks that digest. Unreadable files
+are quarantined.
 """
 
 from __future__ import annotations
@@ -70,18 +69,18 @@ class SpoolSink:
 
 @dataclass(frozen=True, slots=True)
 class SpoolCommitResult:
-    """The rows that one call committed, by table."""
+    """The number of rows committed to each table."""
 
     rows: dict[str, int]
 
     @property
     def total(self) -> int:
-        """The rows of all tables."""
+        """The total row count across all tables."""
         return sum(self.rows.values())
 
 
 class SpoolCommitter:
-    """Moves the spool to the lake. A lock file admits one committer at a time."""
+    """Commits spooled batches to the lake. A file lock prevents concurrent commits."""
 
     def __init__(self, directory: Path, lake: PredictionTable) -> None:
         self._directory = directory
@@ -116,14 +115,14 @@ class SpoolCommitter:
 
     def _batches(self, directory: Path) -> Iterator[list[str]]:
         """Yields any interrupted commit first, then new batches of files with the same columns."""
-        note = directory / _NOTE
-        if note.exists():
-            yield orjson.loads(note.read_bytes())
+        manifest = directory / _NOTE
+        if manifest.exists():
+            yield orjson.loads(manifest.read_bytes())
         names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _UNREADABLE_SUFFIX)
         for group in _by_columns(names):
             for start in range(0, len(group), _FILES_PER_BATCH):
                 batch = group[start : start + _FILES_PER_BATCH]
-                _write_note(note, batch)
+                _write_note(manifest, batch)
                 yield batch
 
     def _commit_batch(self, directory: Path, names: list[str]) -> int:
@@ -143,7 +142,7 @@ class SpoolCommitter:
 
 
 def _read(path: Path) -> pa.Table | None:
-    """Reads the records of a file. Returns None if it is unreadable, now or before a crash."""
+    """Reads a batch file. Quarantines an unreadable file and returns None."""
     quarantine_path = path.with_name(path.name + _UNREADABLE_SUFFIX)
     if quarantine_path.exists():
         return None

@@ -39,7 +39,7 @@ from tondo.serving.web.shell import (
 
 LoadModel = Callable[[DesiredModel], LoadedModel]
 _PARENT = "tondo.parent"
-"""The key in an ASGI scope for the context of a sampled request, and None for the others."""
+"""The ASGI scope key for the trace context, which is None for unsampled requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class TracedApp:
             await self.app(scope, receive, _wrap_send(span, send))
 
     def at_once(self, call: Call) -> Response | None:
-        """Answers a short request, unless it is sampled."""
+        """Serves a short request inline. Returns None if it must be traced on the ASGI path."""
         parent = self.traces.sampled(call.headers)
         call.more_scope = ((_PARENT, parent),)
         return self.app.at_once(call) if parent is None else None
@@ -79,7 +79,7 @@ class TracedReader:
     traces: Traces
 
     def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
-        """One ``Served`` per row. The span has the states of the features."""
+        """Reads features, recording their states on a span if the request is traced."""
         if not is_traced():
             return self.reader.read(rows, q)
         with self.traces.span("features", {"tondo.rows": len(rows)}) as span:
@@ -112,7 +112,7 @@ class TracedLog:
     traces: Traces
 
     def record(self, entry: PredictionEntry) -> None:
-        """Records an answer."""
+        """Logs a prediction, inside a span if the request is traced."""
         if not is_traced():
             self.log.record(entry)
             return

@@ -19,7 +19,7 @@ from tondo.serving.logs import TRACEPARENT
 
 _HEADERS = ("traceparent", "tracestate")
 _MAX_HEADER_LENGTH = 512
-"""The propagator would log a warning for each longer header."""
+"""Trace headers are truncated to this length to avoid propagator warnings."""
 _EXPORT_INTERVAL_MS = 1_000
 _W3C = TraceContextTextMapPropagator()
 
@@ -42,7 +42,7 @@ class Traces:
         self._rate = rate
 
     def sampled(self, headers: Mapping[bytes, bytes]) -> Context | None:
-        """The context of a request if it is sampled, from its HTTP headers."""
+        """Returns a request's trace context, or None if the request is not sampled."""
         if b"traceparent" in headers:
             carrier = {name: headers.get(name.encode(), b"").decode("latin-1") for name in _HEADERS}
             parent = _parent({name: value[:_MAX_HEADER_LENGTH] for name, value in carrier.items()})
@@ -81,7 +81,7 @@ class Traces:
 
 
 def is_traced() -> bool:
-    """Whether this process works on a sampled request."""
+    """Whether the current request is being traced."""
     return trace.get_current_span().is_recording()
 
 

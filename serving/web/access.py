@@ -1,4 +1,4 @@
-"""Checks API keys against the digests in a file, which is read again when it changes."""
+"""Validates API keys against a file of hashes, which is reloaded when it changes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class KeyCheck(Protocol):
         ...
 
     def covers(self, authorization: bytes, path: str) -> bool:
-        """Whether the valid key in the header may be used for a request to this path."""
+        """Whether the API key's scope includes this path."""
         ...
 
     def actor(self, authorization: bytes) -> str:
@@ -116,7 +116,7 @@ class FileKeys:
         self._next_check = 0
 
     def allows(self, authorization: bytes) -> bool:
-        """Whether the header is ``Bearer`` with a key whose digest is in the file."""
+        """Whether the header contains a known, unexpired bearer token."""
         now = self._clock.now()
         # The clock may have been set back.
         if not self._next_check - SECOND <= now < self._next_check:
@@ -136,7 +136,7 @@ class FileKeys:
         return any(fnmatchcase(subject, pattern) for pattern in grant.only)
 
     def actor(self, authorization: bytes) -> str:
-        """``key:NAME`` for a key in the file, even an expired one, and otherwise ``unknown``."""
+        """Returns ``key:NAME`` for a known key, even if expired, and ``unknown`` otherwise."""
         self.allows(authorization)  # reads the file again if it is time
         grant = self._grant_for(authorization)
         return UNKNOWN if grant is None else f"key:{grant.name}"

@@ -35,7 +35,7 @@ _SERVER = {"name": "tondo", "version": "2", "extensions": ["binary_tensor_data"]
 
 
 def predict(predictor: Predictor, call: Call) -> Reply:
-    """Predictions for a native body, as JSON or as an Arrow stream."""
+    """Handles a prediction request in JSON or Arrow format."""
     if call.kind == ARROW:
         return _predict_table(predictor, call)
     body, explain = parse_json(call.body), call.wants_provenance
@@ -43,13 +43,13 @@ def predict(predictor: Predictor, call: Call) -> Reply:
 
 
 def features(predictor: Predictor, call: Call) -> Reply:
-    """Online features for a native body."""
+    """Handles an online feature request."""
     body, explain = parse_json(call.body), call.wants_provenance
     return _json(predictor.features(call.arguments["service"], body, call.id, explain=explain))
 
 
 def openapi(predictor: Predictor, call: Call) -> Reply:
-    """The OpenAPI document of all routes, or of one model with its exact body."""
+    """Returns the OpenAPI document for the service or for one model."""
     name = call.arguments.get("model", "")
     return _json(document(name, predictor.model(name)) if name else document())
 
@@ -57,9 +57,9 @@ def openapi(predictor: Predictor, call: Call) -> Reply:
 def _predict_table(predictor: Predictor, call: Call) -> Reply:
     name = call.arguments["model"]
     request = _request(predictor, name, read_table(call.body))
-    answer = predictor.predict(name, request, call.id, explain=call.wants_provenance)
-    columns = columns_of(answer.pop("predictions"), answer.pop("predicted_classes", ()))  # type: ignore[arg-type]
-    metadata = {name: orjson.dumps(value, option=_OPTIONS) for name, value in answer.items()}
+    response = predictor.predict(name, request, call.id, explain=call.wants_provenance)
+    columns = columns_of(response.pop("predictions"), response.pop("predicted_classes", ()))  # type: ignore[arg-type]
+    metadata = {name: orjson.dumps(value, option=_OPTIONS) for name, value in response.items()}
     return Reply(write_arrow_stream(columns, metadata), ARROW)
 
 
@@ -72,12 +72,12 @@ def _request(predictor: Predictor, name: str, table: pa.Table) -> Request:
         return untyped_request(table)
 
 
-def _json(answer: object) -> Reply:
-    return Reply(orjson.dumps(answer, option=_OPTIONS))
+def _json(response: object) -> Reply:
+    return Reply(orjson.dumps(response, option=_OPTIONS))
 
 
 def ready(predictor: Predictor, call: Call) -> Reply:
-    """Confirms that every model is served. Raises Unavailable with the names of the others."""
+    """Handles the readiness probe. Raises Unavailable if any model failed to load."""
     check_models_ready(predictor.loaded.refused)
     return _json({"ready": True})
 
@@ -95,8 +95,8 @@ def infer(predictor: Predictor, call: Call) -> Reply:
     )
     if b"gzip" not in call.headers.get(b"accept-encoding", b""):
         return reply
-    packed = gzip.compress(reply.body, compresslevel=1)
-    return Reply(packed, reply.kind, (*reply.headers, (b"content-encoding", b"gzip")))
+    compressed = gzip.compress(reply.body, compresslevel=1)
+    return Reply(compressed, reply.kind, (*reply.headers, (b"content-encoding", b"gzip")))
 
 
 def _model(predictor: Predictor, call: Call) -> LoadedModel:
@@ -111,7 +111,7 @@ _TENSORS: Mapping[str, Mapping[str, Any]] = {
 
 
 def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
-    """The inputs and outputs of a model as data.
+    """Describes a model's input and output tensors.
 
     ``categories`` lists each column's categories in code order.
     """

@@ -34,7 +34,7 @@ _ADMISSION_TIMEOUT = 30 * SECOND
 """How long a stream waits for admission before it ends with an error."""
 _RETRY_S = 0.05
 _IDLE_S = 60.0
-"""How long a client may neither send nor read before its stream is closed."""
+"""The idle timeout after which a stream is closed."""
 
 Send = Callable[[Message], Awaitable[None]]
 T = TypeVar("T")
@@ -42,14 +42,14 @@ ResponseLine = Mapping[str, object]
 
 
 class NumberedRow(NamedTuple):
-    """A row of a stream, as a request of its own."""
+    """A single-row request and its line number in the stream."""
 
     number: int
     request: Request
 
 
 class LineStreams:
-    """The streams of a replica. They take turns, so that other requests are answered in between."""
+    """Serves NDJSON streams, yielding between batches so that other requests can run."""
 
     def __init__(self, handler: RequestHandler) -> None:
         self._handler = handler
@@ -57,14 +57,15 @@ class LineStreams:
         self._open = 0
 
     async def serve(self, call: Call, receive: Receive, send: Send) -> None:
-        """Answers a request row by row, with status 200.
+        """Streams one response line per request row, with status 200.
 
         Raises UnknownModel or Overloaded before the response starts.
         """
         self._handler.check_key(call)
         if call.headers.get(b"content-encoding", b"identity").lower() != b"identity":
             raise BadInput(
-                "the NDJSON stream is compressed", "Send it uncompressed, or as one JSON body."
+                "NDJSON streams must not be compressed",
+                "Send it uncompressed, or as one JSON body.",
             )
         stream = _Stream(self._handler, call, self._turn)
         await self._handler.predictor.answered(call.answer)
@@ -96,10 +97,10 @@ LINES = ServedOperation("predict_lines", _check_model)
 
 
 class _Stream:
-    """One stream. Its rows are admitted and answered group by group.
+    """An NDJSON stream whose rows are admitted and scored in batches.
 
-    A deadline set by the client applies to the whole stream, the model's own to each group. Raises
-    Overloaded if the stream is not admitted at all.
+    The client's deadline covers the whole stream; the model's deadline applies per batch. Raises
+    Overloaded if the stream is not admitted.
     """
 
     def __init__(self, handler: RequestHandler, call: Call, turn: asyncio.Lock) -> None:
@@ -124,7 +125,7 @@ class _Stream:
             ) from None
 
     async def answers(self, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        """Answers the rows. An error that affects all rows is the last line."""
+        """Yields response lines. A fatal error is reported in the last line."""
         offset = 0
         try:
             async for lines in _lines(parts):
@@ -142,7 +143,7 @@ class _Stream:
 
     async def _process_lines(self, lines: Sequence[bytes], offset: int) -> list[ResponseLine]:
         """Returns the response lines for a group of lines, numbered from ``offset``."""
-        answers: dict[int, ResponseLine] = {}
+        responses: dict[int, ResponseLine] = {}
         rows: list[NumberedRow] = []
         try:
             with await self._admit(sum(map(len, lines))) as admitted:
@@ -150,33 +151,35 @@ class _Stream:
                     try:
                         rows.append(NumberedRow(number, _read(line)))
                     except BadInput as error:
-                        answers[number] = _problem(number, error)
+                        responses[number] = _problem(number, error)
                 for run in _runs(rows):
-                    answers |= await self._predict(admitted, run)
+                    responses |= await self._predict(admitted, run)
         except Exception as error:
             # If the client's own deadline has passed, that is not our fault.
             self._handler.failed(self._call, error, is_our_fault=self._deadline.left() > 0)
             raise
-        return [answers[number] for number in sorted(answers)]
+        return [responses[number] for number in sorted(responses)]
 
     async def _admit(self, size: int) -> Admitted:
         """Admits rows of ``size`` bytes. Raises Overloaded, and the stream's DeadlinePassed."""
         self._deadline.check()
         clock = self._handler.predictor.clock
-        until = clock.now() + _ADMISSION_TIMEOUT
+        retry_deadline = clock.now() + _ADMISSION_TIMEOUT
         while True:
-            left = None if self._deadline is NO_DEADLINE else self._deadline.left()
+            remaining_us = None if self._deadline is NO_DEADLINE else self._deadline.left()
             try:
-                return await self._handler.admission.admit(self._call.path, headers_of(size, left))
+                return await self._handler.admission.admit(
+                    self._call.path, headers_of(size, remaining_us)
+                )
             except Overloaded:
-                if clock.now() >= until:
+                if clock.now() >= retry_deadline:
                     raise
             await asyncio.sleep(_RETRY_S)
 
     async def _predict(
         self, admitted: Admitted, run: Sequence[NumberedRow]
     ) -> dict[int, ResponseLine]:
-        """The answers by row number. If a row is invalid, each row is scored alone to find it.
+        """Returns response lines by row number, retrying row by row if any row is invalid.
 
         Each of these calls waits for the model itself, so that finished rows are not scored again.
         """
@@ -192,23 +195,23 @@ class _Stream:
             if len(run) == 1:
                 return {offset: _problem(offset, error)}
             per_row = [await self._predict(admitted, [row]) for row in run]
-            return {number: answer for answers in per_row for number, answer in answers.items()}
+            return {number: answer for responses in per_row for number, answer in responses.items()}
         shared = {"version": answer["model"]["version"]}
         if answer["degradation"]["level"]:
             shared["degradation"] = answer["degradation"]
         ids = [request_id, *(f"{request_id}/{i}" for i in range(1, len(run)))]  # as in the log
-        answers: dict[int, dict[str, object]] = {
+        responses: dict[int, dict[str, object]] = {
             row.number: {"row": row.number, "prediction": score, **shared, "request_id": id_}
             for row, score, id_ in zip(run, answer["predictions"], ids, strict=True)
         }
         if "predicted_classes" in answer:
-            for line, name in zip(answers.values(), answer["predicted_classes"], strict=True):
+            for line, name in zip(responses.values(), answer["predicted_classes"], strict=True):
                 line["predicted_class"] = name
-        return dict(answers)
+        return dict(responses)
 
 
 async def _lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
-    """The complete lines of each part. Raises BadInput if a line is too long."""
+    """Splits body chunks into complete lines. Raises BadInput if a line is too long."""
     rest = b""
     async for part in parts:
         *lines, rest = (rest + part).split(b"\n")
@@ -221,7 +224,7 @@ async def _lines(parts: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
 def _read(line: bytes) -> Request:
     request = read_request(parse_json(line))
     if len(request.rows) > 1:
-        raise BadInput("a line has several rows", "Send one row per line.")
+        raise BadInput("each line must contain exactly one row", "Send one row per line.")
     return request
 
 

@@ -53,7 +53,7 @@ TITLES = dict(sorted([*((status, title) for _, status, title in _STATUS), _UNEXP
 
 
 def status_of(error: Exception) -> tuple[int, str]:
-    """The HTTP status and title of an error. Unexpected errors have 500."""
+    """Returns an error's HTTP status and title. Unexpected errors map to 500."""
     return _status_of(type(error))  # type: ignore[arg-type]  # mypy thinks it has no hash
 
 
@@ -99,7 +99,7 @@ def reason_of(error: Exception, request_id: str = "") -> str:
 
 
 def problem_of(error: Exception, request_id: str) -> tuple[int, bytes]:
-    """The status and body of the response to a failed request."""
+    """Returns an error's HTTP status and problem details body."""
     status, title = status_of(error)
     detail, hint = message_of(error, request_id)
     return status, orjson.dumps(

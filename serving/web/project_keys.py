@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 
 _PATTERN_PREFIX = "own:"
-"""Marks the stored patterns of a project's key, so that earlier releases match nothing."""
+"""The prefix for a project key's stored patterns. It makes older releases deny access."""
 
 
 def project_of_key(name: str) -> str:
@@ -17,7 +17,7 @@ def project_of_key(name: str) -> str:
 
 
 def stored_patterns(name: str, only: Iterable[str]) -> tuple[str, ...]:
-    """The patterns of a key as they are stored in the key file."""
+    """Converts a key's scope patterns to their stored form."""
     return tuple(_PATTERN_PREFIX + pattern if project_of_key(name) else pattern for pattern in only)
 
 

@@ -23,7 +23,7 @@ _GZIP = b"\x1f\x8b"
 
 
 async def body_parts(receive: Receive) -> AsyncIterator[bytes]:
-    """The parts of a body. Raises BadInput if the client disconnects before the end."""
+    """Yields the body's chunks. Raises BadInput if the client disconnects early."""
     more = True
     while more:
         message = await receive()
@@ -91,18 +91,18 @@ class IncomingBody:
             await drop_body(self._receive)
 
     async def await_reply(self, reply: Awaitable[T], deadline: Deadline) -> T:
-        """Waits for a slow reply, and lets its deadline pass if the client disconnects."""
+        """Awaits a response, expiring its deadline if the client disconnects."""
 
-        async def disconnect() -> None:
+        async def watch_disconnect() -> None:
             while (await self._receive())["type"] != "http.disconnect":
                 pass
             deadline.until = CLIENT_GONE
 
-        disconnecting = asyncio.create_task(disconnect())
+        watcher = asyncio.create_task(watch_disconnect())
         try:
             return await reply
         finally:
-            disconnecting.cancel()
+            watcher.cancel()
 
     async def _read_remaining(self, parts: list[bytes]) -> bytes:
         size, more = len(parts[0]), True
@@ -133,7 +133,7 @@ class IncomingBody:
     def _hold(self, size: int) -> None:
         bodies = self._bodies
         if bodies.held + size > bodies.most:
-            what = f"the requests in flight already have bodies of {bodies.held:,} bytes"
+            what = f"in-flight request bodies already use {bodies.held:,} bytes"
             raise Overloaded(what, "Try again shortly, or send fewer rows at once.")
         self._size += size
         bodies.held += size

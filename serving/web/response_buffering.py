@@ -19,7 +19,7 @@ from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY
 
 
 class OneWriteProtocol(HttpToolsProtocol):
-    """Uvicorn's protocol, over a transport that joins head and body."""
+    """A Uvicorn protocol that sends response headers and body in a single write."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Starts a connection."""
@@ -34,7 +34,7 @@ class OneWriteProtocol(HttpToolsProtocol):
         super().connection_lost(exc)
 
     def _should_upgrade(self) -> bool:
-        """Ignores requests to upgrade the protocol, as a server may."""
+        """Ignores protocol upgrade requests, which HTTP permits."""
         return False
 
     def _unsupported_upgrade_warning(self) -> None:
@@ -47,7 +47,7 @@ class OneWriteProtocol(HttpToolsProtocol):
 
 
 class CoalescingTransport:
-    """A transport that sends the head of a response with the next write."""
+    """A transport that buffers response headers until the next write."""
 
     __slots__ = ("_head", "_loop", "_transport")
 
@@ -60,7 +60,7 @@ class CoalescingTransport:
         return getattr(self._transport, name)
 
     def write(self, data: bytes) -> None:
-        """Writes data, after the head if one is waiting. A head waits for the next write."""
+        """Buffers response headers, or writes data together with any buffered headers."""
         if self._head:
             data, self._head = self._head + data, b""
         elif data.startswith(b"HTTP/1.1 ") and data.endswith(b"\r\n\r\n"):
@@ -70,7 +70,7 @@ class CoalescingTransport:
         self._transport.write(data)
 
     def flush(self) -> None:
-        """Writes a waiting head."""
+        """Writes any buffered response headers."""
         if self._head:
             head, self._head = self._head, b""
             self._transport.write(head)
@@ -82,5 +82,5 @@ class CoalescingTransport:
 
 
 def enable_write_coalescing() -> None:
-    """Makes all Uvicorn servers that this process starts from now on use this protocol."""
+    """Enables write coalescing for Uvicorn servers started later in this process."""
     config.HTTP_PROTOCOLS["auto"] = "tondo.serving.web.short_requests:ShortRequests"

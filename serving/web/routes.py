@@ -17,7 +17,7 @@ _CACHE_SIZE = 8_192
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """An operation with its method and path, whose arguments are in braces.
+    """An HTTP route: an operation with its method, path template and summary.
 
     An open route needs no API key, because load balancers and probes use it.
     """
@@ -54,7 +54,7 @@ ROUTES = (
 
 @lru_cache(maxsize=_CACHE_SIZE)
 def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
-    """The route of a request, and the arguments in its path. Raises NotFound and WrongMethod."""
+    """Returns the matching route and path parameters. Raises NotFound or WrongMethod."""
     matches = [
         (route, match) for route, matcher in _PATTERNS if (match := matcher(path)) is not None
     ]

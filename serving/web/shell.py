@@ -45,7 +45,7 @@ Response = tuple[int, Headers, bytes]
 
 _NDJSON = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
 _EXCLUDED = (b"x-tondo-slo", b"excluded")
-"""Keeps the front door from counting a response: the client was at fault, or the replica counts."""
+"""Tells HAProxy not to count a response: a client fault, or one the replica counts."""
 MAX_PUSHES = 32
 MAX_PUSHED_BYTES = 32 * 1024 * 1024
 
@@ -80,7 +80,7 @@ class BoundedEvents:
             raise NotFound(what, "Start the platform with tondo up.")
         if self._requests >= MAX_PUSHES or self._bytes + len(body) > MAX_PUSHED_BYTES:
             raise Overloaded(
-                f"{self._requests} requests with events are already in flight",
+                f"{self._requests} event requests are already in flight",
                 "Try again shortly. None of these events was appended.",
             )
         self._requests += 1
@@ -105,7 +105,7 @@ class FastPathApp(Protocol):
 
 
 class PredictionApp:
-    """Converts between HTTP and the ``handler``, which all interfaces of the replica share."""
+    """The ASGI application that adapts HTTP requests to the shared ``RequestHandler``."""
 
     def __init__(
         self,
@@ -180,7 +180,7 @@ class PredictionApp:
         return _response(status, Reply(body, PROBLEM_JSON, headers), call.id)
 
     def _caused_timeout(self, call: Call) -> bool:
-        """Whether the service missed the deadline, and not a client that was slow or impatient."""
+        """Whether a timeout was the service's fault rather than the client's."""
         if call.operation.is_cheap or current_deadline().until == CLIENT_GONE:
             return False
         return self.admission.is_at_fault(call.path, 504, call.headers)
@@ -206,7 +206,7 @@ class FastLane:
 
     @classmethod
     def open(cls, handler: App) -> None:
-        """Answers the requests of this process with ``handler`` from now on."""
+        """Routes this process's requests directly to ``handler``."""
         cls.handler = handler
         cls.at_once = getattr(handler, "at_once", None)
 
@@ -220,7 +220,7 @@ class FastLane:
 
 
 def ingress_middlewares() -> list[object]:
-    """The middlewares for Serve, which ``RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH`` names."""
+    """Returns the middleware that Serve installs through its HTTP proxy callback."""
     from starlette.middleware import Middleware
 
     return [Middleware(FastLane)]

@@ -50,7 +50,7 @@ class ShortRequests(OneWriteProtocol):
         super().data_received(data)
 
     def on_message_begin(self) -> None:
-        """Starts a request, but leaves Uvicorn's part of it for later."""
+        """Resets the request state. Uvicorn's setup is deferred until ASGI is needed."""
         self.url, self.headers, self._is_between = b"", [], False
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -114,7 +114,7 @@ class ShortRequests(OneWriteProtocol):
         return Call(head.path, head.headers, data[end:], head.query)
 
     def _remember(self, request: Call) -> None:
-        """Keeps the head of a request that came in one piece, so that it is parsed only once."""
+        """Caches the parsed headers of a request that arrived in a single read."""
         length = len(request.body)
         head = self._data[: len(self._data) - length]
         if head.endswith(_END) and head.count(_END) == 1:
@@ -176,13 +176,13 @@ class ShortRequests(OneWriteProtocol):
     def timeout_keep_alive_handler(self) -> None:
         """Closes the connection if it has been idle for long enough."""
         is_idle = self._short is None and (self.cycle is None or self.cycle.response_complete)
-        since = self._last_active if is_idle else self.loop.time()
-        left = since + self.timeout_keep_alive - self.loop.time()
-        if left <= 0:
+        idle_since = self._last_active if is_idle else self.loop.time()
+        remaining_s = idle_since + self.timeout_keep_alive - self.loop.time()
+        if remaining_s <= 0:
             super().timeout_keep_alive_handler()
         else:
             self.timeout_keep_alive_task = self.loop.call_later(
-                left, self.timeout_keep_alive_handler
+                remaining_s, self.timeout_keep_alive_handler
             )
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -1,4 +1,4 @@
-"""Puts a replica under the path of its tier, and redirects requests for models of other tiers."""
+"""Mounts a replica under its tier's path prefix, and redirects other tiers' requests."""
 
 from __future__ import annotations
 
@@ -17,11 +17,10 @@ from tondo.serving.web.shell import FastPathApp, Receive, Response, Scope, Send
 
 
 class TierPath:
-    """An ASGI application that answers under the path of its tier, such as ``/t1``.
+    """An ASGI application mounted under a tier's path prefix, such as ``/t1``.
 
-    A request for a model of another tier gets status 308 with the path at that tier's replicas.
-    Events are always redirected to the shared replicas, because HAProxy recognizes by the path that
-    it must not repeat them.
+    Requests for other tiers' models receive a 308 redirect. Events are always redirected to the
+    shared replicas, because HAProxy disables retries for them by path.
     """
 
     def __init__(self, app: FastPathApp, handler: RequestHandler, place: Place) -> None:
@@ -53,7 +52,7 @@ class TierPath:
         return self._app.at_once(call) if group == self._place.mine else None
 
     def _target_group(self, method: str, call: Call) -> Whose:
-        """The replicas that serve the request. Invalid requests are answered here."""
+        """Returns the replica group for a request. Invalid requests are handled locally."""
         try:
             route, arguments = find(method, call.path)
             if route.is_open:
