@@ -22,9 +22,7 @@ if TYPE_CHECKING:
 
 def backfill(
     schedule: Annotated[str, typer.Argument(help="The name of a cron schedule.")],
-    span: Annotated[
-        str, typer.Argument(metavar="FROM/UNTIL", help="A time range, or one UTC day.")
-    ],
+    span: Annotated[str, typer.Argument(metavar="FROM/UNTIL", help="A time range or a UTC date.")],
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: OutputOption = Output.table,
 ) -> None:

@@ -17,12 +17,14 @@ from tondo.features.system.progress import ProgressCallback
 
 
 class Backfill(BaseModel):
-    """The time range to backfill: a UTC day, or FROM/UNTIL."""
+    """A backfill request. The time range is a UTC date or FROM/UNTIL."""
 
     model_config = ConfigDict(extra="forbid")
 
     span: str
-    dry_run: Annotated[bool, Field(alias="dryRun", description="Only show the times.")] = True
+    dry_run: Annotated[
+        bool, Field(alias="dryRun", description="List the scheduled times without training.")
+    ] = True
 
 
 @operation("POST", "/schedules/{schedule}/backfill", Role.OWNER)
@@ -32,6 +34,6 @@ def backfill(
     """Trains a model for each past occurrence of a schedule, in order."""
     with usage():
         plan = plan_backfill(platform, schedule, read_span(request.span))
-    times = [format_time(moment) for moment in plan.times]
-    runs = [] if request.dry_run else [plan.train(moment, advance) for moment in plan.times]
+    times = [format_time(timestamp) for timestamp in plan.times]
+    runs = [] if request.dry_run else [plan.train(timestamp, advance) for timestamp in plan.times]
     return {"family": plan.spec.family, "times": times, "runs": runs}

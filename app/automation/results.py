@@ -1,4 +1,4 @@
-"""Results of the operations on schedules. Times are RFC 3339 in UTC."""
+"""Result types for schedule operations. Timestamps are RFC 3339 in UTC."""
 
 from typing_extensions import TypedDict
 

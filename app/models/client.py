@@ -106,7 +106,8 @@ class ModelMethods(OperationClient):
     ) -> ModelPromotion:
         """Points an alias at a version, which updates deployments that follow the alias.
 
-        Warns, also in ``remarks``, if the version was never compared with the champion.
+        If the version was never compared with the champion, a warning is issued and also
+        returned in ``remarks``.
 
         Args:
             reference: The version, as ``FAMILY:VERSION``.
@@ -133,9 +134,9 @@ class ModelMethods(OperationClient):
         part: str = "",
         **written: Unpack[Written],
     ) -> pa.Table:
-        """Predicts rows with a model version, using the features as of each row's ``time``.
+        """Runs batch prediction, using the feature values as of each row's ``time``.
 
-        For two towers, ``part`` (query or item) returns the vectors of one side instead.
+        For a two-tower model, set ``part`` to "query" or "item" to get that tower's embeddings.
         """
         from tondo.app.client.arrow_tables import with_added_columns
 
@@ -146,7 +147,10 @@ class ModelMethods(OperationClient):
     def write_predictions(
         self, reference: str, rows: Any, out: str | Path, *, run: str = "", **options: Any
     ) -> BatchPredictionResult:
-        """Predicts rows as ``predict_rows`` does, and writes them with the features to a file."""
+        """Runs batch prediction and writes the predictions and features to the file ``out``.
+
+        Accepts the same options as ``predict_rows``.
+        """
         params: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
         params["request"] = {"run": run, **nest_format_options(options)}
         return as_result(
@@ -156,7 +160,11 @@ class ModelMethods(OperationClient):
     def write_report(
         self, reference: str, out: str | Path, *, false_alarm: float = 1.0, miss: float = 1.0
     ) -> Path:
-        """Writes a version's HTML evaluation report, with a cost-based threshold."""
+        """Writes a model version's HTML evaluation report to ``out``.
+
+        ``false_alarm`` and ``miss`` are the costs of a false positive and a false negative. They
+        determine the recommended decision threshold.
+        """
         params = {"false_alarm": false_alarm, "miss": miss}
         page = self._do(operations.report, reference=reference, **params)
         Path(out).write_text(page, encoding="utf-8")
@@ -171,7 +179,7 @@ class ModelMethods(OperationClient):
     def compress(
         self, reference: str, *, max_loss: float | None = None, register: bool = False
     ) -> CompressionResult:
-        """Compares cheaper variants of a version, and picks one."""
+        """Evaluates compressed variants of a model version and selects one."""
         request = {"maxLoss": max_loss, "register": register}
         title = f"compress {reference}"
         return as_result(
@@ -212,10 +220,10 @@ class ModelMethods(OperationClient):
         _check_is_path(file)
         request: dict[str, Any] = {"promote": promote, "fill": str(fill), "trust": [*trust]}
         request["learnedUntil"] = time_text(learned_until)
-        if positive_class != "":  # servers of earlier releases refuse these fields
+        if positive_class != "":  # older servers reject these fields
             request["positiveClass"] = str(positive_class)
         if not hasattr(classes, "__iter__"):
-            raise BadInput(f"classes={classes!r} is not a list", "List the names of the classes.")
+            raise BadInput(f"classes={classes!r} is not a list", "Pass a list of class names.")
         if names := [str(name) for name in classes]:
             request["classes"] = names
         if model_output:
@@ -226,7 +234,7 @@ class ModelMethods(OperationClient):
             return as_result(self._work(work, title, files=files, family=family, request=request))
 
     def export_model(self, reference: str, out: str | Path) -> ExportedModel:
-        """Writes a version into one signed file, which another installation can import."""
+        """Exports a model version as a signed file that another installation can import."""
         from tondo.features.offline.outputs import check_writable
 
         check_writable(Path(out))

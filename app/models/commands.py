@@ -69,7 +69,7 @@ _NO_MODELS = "There are no models yet. Train one: tondo train MODEL"
 
 @app.command("list")
 def list_models(
-    family: Annotated[str | None, typer.Argument(help="Only this family.")] = None,
+    family: Annotated[str | None, typer.Argument(help="Filter by model family.")] = None,
     output: OutputOption = Output.table,
 ) -> None:
     """List model versions."""
@@ -89,7 +89,7 @@ def search(
     limit: Annotated[int, typer.Option(min=1, help="Maximum number of results.")] = 50,
     after: Annotated[
         str,
-        typer.Option(metavar="FAMILY:VERSION", help="Start the page after this version."),
+        typer.Option(metavar="FAMILY:VERSION", help="Show results after this version."),
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
@@ -106,11 +106,11 @@ def search(
     columns = dict(_columns(rows))
     if sort and sort.upper() not in columns:
         columns[sort.upper()] = lambda row: row["labels"].get(sort) or value_of(row, sort)
-    is_narrowed = conditions or after
-    none = "No version matches." if is_narrowed else _NO_MODELS
-    show_list(rows, columns, output, none=none)
+    is_filtered = conditions or after
+    empty_message = "No matching versions." if is_filtered else _NO_MODELS
+    show_list(rows, columns, output, none=empty_message)
     if len(rows) == limit:
-        note(f"For more, add --after {rows[-1]['family']}:{rows[-1]['version']}.")
+        note(f"For the next page, add --after {rows[-1]['family']}:{rows[-1]['version']}.")
 
 
 @app.command()
@@ -180,15 +180,15 @@ def show(reference: Reference, output: OutputOption = Output.table) -> None:
 def report(
     reference: Reference,
     out: Annotated[
-        Path | None, typer.Option(help="The file to write; by default FAMILY-VERSION.html.")
+        Path | None, typer.Option(help="Output file. Default: FAMILY-VERSION.html.")
     ] = None,
     false_alarm: Annotated[float, typer.Option(min=0, help="Cost of a false positive.")] = 1.0,
     miss: Annotated[float, typer.Option(min=0, help="Cost of a false negative.")] = 1.0,
     open_it: Annotated[bool, typer.Option("--open", help="Open the report in a browser.")] = False,
 ) -> None:
-    """Write the evaluation of a version as an HTML page.
+    """Write a version's evaluation report as HTML.
 
-    The costs decide which threshold the page recommends, for models that return a probability.
+    For models that return a probability, the costs determine the recommended decision threshold.
     """
     version = current_client().model(reference)
     path = out or Path(f"{version['family']}-{version['version']}.html")
@@ -203,7 +203,7 @@ def compare(
     second: Reference,
     output: OutputOption = Output.table,
 ) -> None:
-    """Compare the metrics of two versions, and measure both on the same rows."""
+    """Compare two versions' metrics and test whether the difference is significant."""
     with usage():
         left, right = (current_client().model(each) for each in (first, second))
     names = [f"{version['family']}:{version['version']}" for version in (left, right)]
@@ -220,15 +220,15 @@ def compare(
     try:
         result = current_client().measure_difference(*names)
     except TondoError as error:
-        note(f"The versions were not measured on the same rows: {error.what}.")
+        note(f"Could not evaluate both versions on the same rows: {error.what}.")
     else:
         primary = next(row for row in rows if row["metric"] == f"test.{result['metric']}")
         primary |= {"low": result["low"], "high": result["high"]}
         columns = {**columns, "95 %": _interval}
         if not result["low"] <= (primary["difference"] or 0) <= result["high"]:
-            note("The metrics are from different rows; only the interval uses the same rows.")
+            note("The metrics come from different test sets. Only the interval uses a shared one.")
         note(_difference_text(result))
-    show_list(rows, columns, output, none="Neither version has a metric.")
+    show_list(rows, columns, output, none="Neither version has any metrics.")
 
 
 def _interval(row: ComparedModelMetric) -> str:
@@ -238,7 +238,7 @@ def _interval(row: ComparedModelMetric) -> str:
 def _difference_text(result: ModelDifference) -> str:
     """Describes whether the difference between two versions is significant."""
     values = f"{score_text(result['first'])} and {score_text(result['second'])}"
-    verdict = "may be chance" if result["mayBeChance"] else "is more than chance"
+    verdict = "is not significant" if result["mayBeChance"] else "is significant"
     rows = f"{result['metric']} on the same {result['rows']:,} rows"
     return f"{rows}: {values}. The difference {verdict}."
 
@@ -247,20 +247,20 @@ def _difference_text(result: ModelDifference) -> str:
 def history(
     family: Annotated[str, typer.Argument(help="A model family.")],
     at: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Show the aliases as they were at this time.")
+        str | None, typer.Option(metavar="TIME", help="Show the aliases as of this time.")
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Show how a family's aliases moved between versions."""
+    """Show a model family's alias history."""
     with usage():
-        moment = "" if at is None else format_time(parse_time(at))
-        rows = current_client().aliases(family, moment)
+        timestamp = "" if at is None else format_time(parse_time(at))
+        rows = current_client().aliases(family, timestamp)
     if at:
         aliases = [row for row in rows if "version" in row]
         show_list(aliases, _ALIASES, output, none="No alias was set at that time.")
     else:
         moves = [row for row in rows if "to" in row]
-        show_list(moves, _MOVES, output, none="No alias has been moved.")
+        show_list(moves, _MOVES, output, none="No alias changes found.")
 
 
 _ALIASES: Columns[AliasAtTime] = {
@@ -281,7 +281,7 @@ _MOVES: Columns[ListedAliasMove] = {
 @app.command()
 def prune(
     keep: Annotated[
-        int, typer.Option(min=1, help="Keep this many of the newest versions of each family.")
+        int, typer.Option(min=1, help="Number of recent versions to retain per family.")
     ] = 10,
     older_than: Annotated[
         str, typer.Option(metavar="TIME", help="Only prune versions older than this.")
@@ -305,7 +305,7 @@ def prune(
         "KEPT FOR": lambda row: row["keptFor"] or None,
     }
     if output is Output.table:
-        show_list(data["versions"], columns, output, none="No version is old enough.")
+        show_list(data["versions"], columns, output, none="No versions are old enough to prune.")
     what = f"{format_count(data['packages'], 'package')} with {data['bytes'] / 1e6:,.1f} MB"
     text = f"would delete {what}" if data["packages"] else "nothing to delete"
     if data["packages"] and not dry_run:
@@ -327,9 +327,9 @@ def promote(
     ] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Move an alias to a version.
+    """Point an alias at a version.
 
-    Deployments that follow the alias move with it.
+    Deployments that follow the alias switch to this version.
     """
     with usage():
         result = current_client().promote(reference, alias, reason, force=force)
@@ -351,8 +351,12 @@ def rebuild(reference: Reference, output: OutputOption = Output.table) -> None:
     """
     with usage():
         result = current_client().rebuild(reference)
-    stored = "; its missing package was restored" if result["restored"] else ""
-    show_one(result, output, lambda: f"{result['version']} is the same: {result['digest']}{stored}")
+    restored_note = "; its missing package was restored" if result["restored"] else ""
+    show_one(
+        result,
+        output,
+        lambda: f"{result['version']} was reproduced: {result['digest']}{restored_note}",
+    )
 
 
 @app.command()
@@ -367,7 +371,7 @@ def compress(
     ] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Compare cheaper variants of a version, and pick one.
+    """Evaluate compressed variants of a version and select the cheapest acceptable one.
 
     Variants are built from the recorded inputs by dropping unneeded columns, distilling into a
     small model and, for large networks, shrinking the weights.
@@ -387,7 +391,7 @@ def import_model(
         ),
     ],
     project: Annotated[
-        Path | None, typer.Option(help="The project with the family's model.py.")
+        Path | None, typer.Option(help="Project directory that contains the family's model.py.")
     ] = None,
     promote: Annotated[
         bool, typer.Option("--promote", help="Make the version champion if it passes its gates.")
@@ -400,14 +404,14 @@ def import_model(
     ] = "",
     learned_until: Annotated[
         str,
-        typer.Option(metavar="TIME", help="The time of the model's newest training row."),
+        typer.Option(metavar="TIME", help="Timestamp of the model's newest training row."),
     ] = "",
     trust: Annotated[
         list[str] | None,
-        typer.Option(metavar="KEY", help="Accept versions exported by the installation with KEY."),
+        typer.Option(metavar="KEY", help="Trust exports signed with this key."),
     ] = None,
     positive_class: Annotated[
-        str, typer.Option(metavar="NAME", help="The class whose probability the family returns.")
+        str, typer.Option(metavar="NAME", help="The positive class of a binary classifier.")
     ] = "",
     classes: Annotated[
         str,
@@ -446,11 +450,11 @@ def export_model(
     out: Annotated[Path, typer.Option(metavar="FILE", help="The file to write.")],
     output: OutputOption = Output.table,
 ) -> None:
-    """Write a version into one signed file, which another installation can import."""
+    """Export a version as a signed file that another installation can import."""
     result = current_client().export_model(reference, out)
     family = result["version"].partition(":")[0]
     command = f"tondo models import {family} {out.name} --trust {result['key']}"
-    text = f"{result['version']} is in {out} ({result['bytes'] / 1e6:,.1f} MB). To import it, run:"
+    text = f"{result['version']} saved to {out} ({result['bytes'] / 1e6:,.1f} MB). To import it:"
     show_one(result, output, lambda: f"{text}\n{command}")
 
 
@@ -459,22 +463,25 @@ def export_model(
 def predict(
     reference: Reference,
     spine: Annotated[
-        str, typer.Option(metavar="FILE|lake.TABLE", help="The rows: keys, request fields, time.")
+        str,
+        typer.Option(
+            metavar="FILE|lake.TABLE", help="Input rows with keys, request fields and timestamps."
+        ),
     ],
     out: Annotated[
         str, typer.Option(metavar="FILE|lake.TABLE", help="Where to write the predictions.")
     ],
     time: Annotated[
-        str, typer.Option(metavar="COLUMN", help="The rows' time column.")
+        str, typer.Option(metavar="COLUMN", help="The timestamp column.")
     ] = "event_time",
-    run_id: Annotated[str, typer.Option("--run", help="An id for this run.")] = "",
+    run_id: Annotated[str, typer.Option("--run", help="ID of this prediction run.")] = "",
     part: Annotated[
         str, typer.Option(metavar="query|item", help="Output one tower's embeddings instead.")
     ] = "",
     output: OutputOption = Output.table,
     written: Any = None,
 ) -> None:
-    """Predict many rows with point-in-time features."""
+    """Run batch prediction with point-in-time features."""
     options = {"time": time, "part": part, "run": run_id}
     result = current_client().write_predictions(reference, spine, out, **options, **written)
     for remark in result["remarks"]:
@@ -496,13 +503,17 @@ def _import_text(result: TrainingResult | ImportedModel) -> str:
     if "origin" not in result:
         return train_text(result)
     origin = result["origin"]
-    source = f"{origin['version']} of {origin['key']}" if origin else "from here, and unchanged"
+    source = (
+        f"{origin['version']} of {origin['key']}"
+        if origin
+        else "already registered in this installation"
+    )
     return f"{result['version']} is {source}"
 
 
 def _variants_text(result: CompressionResult) -> str:
-    """Formats the table of variants and the selection."""
-    head = ["VARIANT", result["metric"].upper(), "LOSS", "COLUMNS", "ROW µs", "IN BATCHES", "KB"]
+    """Formats the compression variants as a table, followed by the selected variant."""
+    header = ["VARIANT", result["metric"].upper(), "LOSS", "COLUMNS", "ROW µs", "IN BATCHES", "KB"]
     cells = [
         [
             row["variant"],
@@ -512,12 +523,12 @@ def _variants_text(result: CompressionResult) -> str:
         ]
         for row in result["variants"]
     ]
-    lines = [*align_columns([head, *cells]), ""]
-    lines += [f"{name}: {why}" for name, why in result["notMade"].items()]
+    lines = [*align_columns([header, *cells]), ""]
+    lines += [f"{name}: {reason}" for name, reason in result["notMade"].items()]
     lines.append(result["why"])
     original, *_ = result["variants"]
-    picked = next(row for row in result["variants"] if row["variant"] == result["picked"])
-    dropped = [name for name in picked["without"] if name not in original["without"]]
+    selected = next(row for row in result["variants"] if row["variant"] == result["picked"])
+    dropped = [name for name in selected["without"] if name not in original["without"]]
     lines += [f"dropped columns: {', '.join(dropped)}"] if dropped else []
     lines += [train_text(result["registered"])] if result["registered"] else []
     return "\n".join(lines)

@@ -58,7 +58,7 @@ _PAGE_SIZE = 1_000
 
 
 class Labels(BaseModel):
-    """Labels to set; null removes one."""
+    """A request to set labels. A null value removes the label."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -66,7 +66,7 @@ class Labels(BaseModel):
 
 
 class Move(BaseModel):
-    """The new target of an alias."""
+    """A request to point an alias at a version."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -88,7 +88,7 @@ class Pruning(BaseModel):
 
 
 class Prediction(BaseModel):
-    """Rows to predict, each as of the time in a column; see ``tondo models predict``."""
+    """A batch prediction request; see ``tondo models predict``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -96,12 +96,12 @@ class Prediction(BaseModel):
     written: Written = Written()
     time: str = "event_time"
     part: Literal["", "query", "item"] = ""
-    run: Annotated[str, Field(description="An id for these predictions.")] = ""
+    run: Annotated[str, Field(description="The ID of this prediction run.")] = ""
     type: OutputType = "parquet"
 
 
 class Compression(BaseModel):
-    """The maximum metric loss, and whether to register the selected variant."""
+    """A request to compress a model version; see ``tondo models compress``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -133,7 +133,7 @@ def search(
     who: Identity,
     condition: Annotated[
         list[str] | None,
-        Field(max_length=50, description="Such as `auc>0.7`, `team=eta` or `alias=champion`."),
+        Field(max_length=50, description="Filters like `auc>0.7`, `team=eta` or `alias=champion`."),
     ] = None,
     sort: str = "",
     after: Annotated[str, Field(description="The last version of the previous page.")] = "",
@@ -219,9 +219,9 @@ def aliases(
 
 @operation("PUT", "/families/{family}/aliases/{alias}", Role.OWNER)
 def promote(platform: Platform, family: str, alias: str, request: Move) -> ModelPromotion:
-    """Points an alias at a version; deployments that follow the alias move too."""
-    reference, why = f"{family}:{request.version}", request.reason
-    return models.move_alias(platform, reference, alias, why, _CALLER, force=request.force)
+    """Points an alias at a version, which updates deployments that follow the alias."""
+    reference, reason = f"{family}:{request.version}", request.reason
+    return models.move_alias(platform, reference, alias, reason, _CALLER, force=request.force)
 
 
 @operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
@@ -286,7 +286,7 @@ def rebuild(platform: Platform, reference: str, advance: ProgressCallback) -> Re
 def compress(
     platform: Platform, reference: str, request: Compression, advance: ProgressCallback
 ) -> CompressionResult:
-    """Compares cheaper variants of a version, and picks one."""
+    """Evaluates compressed variants of a version and selects the cheapest acceptable one."""
     version = _version(platform, reference)
     return compress_version(platform, version, request.max_loss, request.register_it, advance)
 
@@ -295,7 +295,7 @@ def compress(
 def export(
     platform: Platform, reference: str, advance: ProgressCallback, out: NewFile
 ) -> ExportedModel:
-    """Writes a version into one signed file, which another installation can import."""
+    """Exports a version as a signed file that another installation can import."""
     advance("export", 0, 0)
     return export_version(platform, reference, Path(out))
 

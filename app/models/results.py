@@ -1,7 +1,7 @@
-"""Results of the operations on model versions.
+"""Result types for model version operations.
 
-Times are RFC 3339 in UTC if they are strings, and UTC µs if they are integers. A ``version`` that
-is a string has the form ``FAMILY:VERSION``.
+String timestamps are RFC 3339 in UTC, and integer timestamps are UTC µs. A string ``version`` has
+the form ``FAMILY:VERSION``.
 """
 
 from typing import Any, NotRequired, final
@@ -13,7 +13,7 @@ from tondo.training.results import ModelAnswer, ModelInputs, ModelOrigin
 
 
 class ListedModel(TypedDict):
-    """A model version; ``primary`` is its primary test metric, null if that is undefined."""
+    """A model version summary. ``primary`` is the primary test metric, or null if undefined."""
 
     family: str
     version: int
@@ -36,7 +36,7 @@ class ModelSearchHit(ListedModel):
 
 
 class ModelMetric(TypedDict):
-    """A metric on a split, or on one segment of it; ``value`` is null if it is undefined."""
+    """A metric for a data split or segment. ``value`` is null if the metric is undefined."""
 
     name: str
     value: float | None
@@ -78,7 +78,7 @@ class ModelLineage(TypedDict):
 
 
 class ModelRecord(ListedModel):
-    """Everything that the registry stores about a version."""
+    """A version's full metadata in the model registry."""
 
     service: str
     metrics: list[ModelMetric]
@@ -101,7 +101,7 @@ ModelClass = TypedDict(
 
 
 class ModelCode(ModelClass, TypedDict):
-    """The Python class that a version runs; ``why`` says why it could not be converted."""
+    """A version's custom Python class. ``why`` is the reason it could not be converted."""
 
     registeredBy: str
 
@@ -117,13 +117,16 @@ class ModelExtras(TypedDict, total=False):
 
 
 class ModelDetails(ModelRecord, ModelExtras):
-    """A version in full; integer times are UTC µs, and ``answer`` needs a readable package."""
+    """The full details of a model version.
+
+    Integer timestamps are UTC µs. ``answer`` is omitted if the package cannot be read.
+    """
 
     costs: PredictionCosts
 
 
 class ComparedModelMetric(TypedDict):
-    """A recorded metric of two versions; ``difference`` is the second minus the first.
+    """One metric compared across two versions. ``difference`` is ``second - first``.
 
     Only ``tondo models compare`` adds ``low`` and ``high``, the primary metric's 95% interval.
     """
@@ -137,7 +140,10 @@ class ComparedModelMetric(TypedDict):
 
 
 class ModelDifference(TypedDict):
-    """A metric of two versions on the same rows, with the 95% interval of second minus first."""
+    """A paired comparison of two versions on the same test rows.
+
+    ``low`` and ``high`` bound the 95% confidence interval of ``second - first``.
+    """
 
     metric: str
     rows: int
@@ -158,7 +164,7 @@ class ModelLabels(TypedDict):
 
 @final
 class ListedAliasMove(TypedDict):
-    """A move of an alias; ``previous`` is null if it was created, and ``to`` if it was removed."""
+    """An alias change. ``previous`` is null for a new alias, and ``to`` for a removed alias."""
 
     at: str
     alias: str
@@ -178,7 +184,10 @@ class AliasAtTime(TypedDict):
 
 
 class ModelPromotion(TypedDict):
-    """An alias that was moved ``at`` a time in UTC µs, or ``nothingToDo`` if it was already set."""
+    """The result of a promotion.
+
+    ``at`` is in UTC µs. ``nothingToDo`` is true if the alias already pointed to the version.
+    """
 
     family: str
     alias: str
@@ -192,7 +201,7 @@ class ModelPromotion(TypedDict):
 
 
 class ModelPruningCandidate(TypedDict):
-    """An old version; its package is deleted unless ``keptFor`` gives a reason to keep it."""
+    """A version old enough to prune. ``keptFor`` is the reason to retain it, if any."""
 
     version: str
     createdAt: str
@@ -223,7 +232,7 @@ class BatchPredictionResult(TypedDict):
 
 
 class RebuiltModel(TypedDict):
-    """A version that was reproduced; ``restored`` means that its package had been missing."""
+    """The result of a rebuild. ``restored`` is true if a missing package was restored."""
 
     version: str
     digest: str
@@ -244,7 +253,10 @@ class CompressionVariant(TypedDict):
 
 
 class CompressionResult(TypedDict):
-    """The variants of a version, original first; ``registered`` is null without a new version."""
+    """The result of compressing a model version.
+
+    ``variants`` lists the original first. ``registered`` is null if no version was registered.
+    """
 
     model: str
     metric: str
@@ -257,7 +269,7 @@ class CompressionResult(TypedDict):
 
 
 class ExportedModel(TypedDict):
-    """The signed file of a version; ``key`` is the public key that importers must trust."""
+    """The result of an export. ``key`` is the public key that importers must trust."""
 
     version: str
     file: str
@@ -266,7 +278,7 @@ class ExportedModel(TypedDict):
 
 
 class ImportedModel(TypedDict):
-    """The version that an exported file was registered as."""
+    """The model version created by importing a Tondo export."""
 
     version: str
     digest: str

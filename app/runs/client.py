@@ -126,7 +126,7 @@ class RunMethods(OperationClient):
 
     @abstractmethod
     def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
-        """A local project folder, or the id of an uploaded one; empty for the platform's code."""
+        """Returns a local project path or an upload ID, or "" to use the platform's code."""
 
     def _is_job_driver(self) -> bool:
         """Whether this process is a Ray job with direct access to the platform."""
@@ -139,7 +139,7 @@ class RunMethods(OperationClient):
         project: str | Path | None = None,
         advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
-        """Trains in this process, given the other fields of the route ``POST /runs``."""
+        """Trains in this process. ``request`` contains the remaining ``POST /runs`` fields."""
         what = "the data is remote, so the model cannot be trained in this process"
         raise Usage(what, "Remove the local option to train on the platform.")
 
@@ -150,7 +150,7 @@ class RunMethods(OperationClient):
         return ""
 
     def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
-        """Warns if the caller works in the model's project, but the applied code is elsewhere."""
+        """Warns if training will use the applied code instead of the current directory's code."""
         from tondo.app.installation.cluster import in_ray_job
         from tondo.app.projects.service.loading.paths import model_files
 
@@ -158,22 +158,22 @@ class RunMethods(OperationClient):
             return
         try:
             family = self.resource("ModelFamily", model)
-        except TondoError:  # it is not applied, or the training reports the same error
+        except TondoError:  # the family is not applied, or training will report this error
             return
         origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
         if origin and owner == project_here(Path.cwd()) and self._is_other_code(Path(origin)):
             _log.warning(
                 "warning: this trains the applied code (%s), not the code in this folder. To "
-                "train that, add: --project .",
+                "use this folder, add: --project .",
                 origin,
             )
 
     @abstractmethod
     def resource(self, kind: str, name: str) -> ResourceDocument:
-        """A resource with its status and history."""
+        """Returns a resource with its status and history."""
 
     def _is_other_code(self, origin: Path) -> bool:
-        """Whether a file on the platform's machine is outside the caller's current folder."""
+        """Returns whether the applied model file exists outside the current directory."""
         return origin.exists() and not origin.resolve().is_relative_to(Path.cwd().resolve())
 
     def _train_and_wait(
@@ -201,7 +201,10 @@ class RunMethods(OperationClient):
         is_local: bool,
         on_interrupt: Callable[[str], object],
     ) -> FinishedRun:
-        """Trains in this process or as a job. Ctrl-C passes a job's run to ``on_interrupt``."""
+        """Trains in-process or as a Ray job, and waits for the result.
+
+        If Ctrl-C interrupts the wait for a job, ``on_interrupt`` is called with the run ID.
+        """
         if is_local:
             return self._train_here(model, request, project, advance)
         run = self.start_training(model, request, project)
@@ -233,7 +236,7 @@ class RunMethods(OperationClient):
         return as_result(self._do(operations.show_run, run=name))
 
     def follow_run(self, name: str, advance: ProgressCallback = no_progress) -> RunDetails:
-        """Reports the progress of a run until it ends; returns the run."""
+        """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""
         from tondo.app.catalog.run_status import OPEN
 
         while (run := self._look(operations.show_run, run=name))["phase"] in OPEN:
@@ -243,5 +246,5 @@ class RunMethods(OperationClient):
         return as_result(run)
 
     def cancel_run(self, name: str) -> ListedRun | RunState:
-        """Cancels a run, so that it registers no version."""
+        """Cancels a training run. No model version is registered."""
         return as_result(self._do(operations.cancel, run=name))

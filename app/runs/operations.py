@@ -50,7 +50,7 @@ class Search(BaseModel):
 
 
 class Training(BaseModel):
-    """A model to train, with parameters such as ``{"max_depth": 4}``."""
+    """A training request. ``settings`` contains parameters such as ``{"max_depth": 4}``."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -66,7 +66,7 @@ class Training(BaseModel):
     sample: Annotated[str, Field(description="Sample size, e.g. `1%`. Skips registration.")] = ""
     if_new: Annotated[bool, Field(alias="ifNew")] = False
     run: Annotated[
-        str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="An id for the run.")
+        str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="The ID to assign to the run.")
     ] = ""
     search: Search | None = None
     in_job: Annotated[
@@ -75,7 +75,10 @@ class Training(BaseModel):
     ] = False
 
     def for_family(self, family: str, project: Path | None, by: str = "") -> RunRequest:
-        """Builds a run request for a family's stored name. Raises Usage."""
+        """Converts this request to a RunRequest. Raises Usage for invalid options.
+
+        ``family`` is the family's name as stored in the catalog.
+        """
         settings = {name: str(value) for name, value in self.settings.items()}
         with usage():
             space, fixed = ({}, settings) if self.search is None else read_space(settings)
@@ -113,8 +116,8 @@ def list_runs(
     families = projects_by_family(platform)
 
     def is_listed(run: Resource) -> bool:
-        is_of_family = family in ("", run.spec["model"])
-        return is_of_family and who.may(Role.VIEWER, resource_project(run, families))
+        matches_family = family in ("", run.spec["model"])
+        return matches_family and who.may(Role.VIEWER, resource_project(run, families))
 
     return runs.runs(platform, is_listed, limit)
 
@@ -127,9 +130,9 @@ def show_run(platform: Platform, run: str) -> RunDetails:
 
 @operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
 def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
-    """Starts a training run, using uploaded code or the code on the platform's machine."""
+    """Starts a training run, using uploaded code or the code already on the server."""
     if not who.name and request.code and Path(request.code).is_dir():
-        # A local user names a project folder, whose model need not be applied.
+        # A local user can pass a project directory without applying its model first.
         run = build_run_request(platform, request, request.family)
         run = replace(run, project=Path(request.code))
     else:
@@ -153,7 +156,10 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
 
 
 def _authorized_family(platform: Platform, who: Identity, request: Training) -> str:
-    """The stored name of the family to train. Raises NotFound or Forbidden."""
+    """Checks permission to train the family and returns its stored name.
+
+    Raises NotFound or Forbidden.
+    """
     name = scope_to_caller(platform, who).called("ModelFamily", request.family)
     require_visible(who, platform, {"family": name})
     with platform.catalog() as catalog:
@@ -171,7 +177,7 @@ def build_run_request(
         with usage():
             return training.resume_search(platform, run)
     if request.run and (platform.home.training / request.run).exists():
-        raise Conflict(f"run {request.run} already exists", "Choose another id.")
+        raise Conflict(f"run {request.run} already exists", "Choose a different run ID.")
     return replace(run, run_id=request.run or new_run_id(family))
 
 
@@ -197,11 +203,11 @@ def _resolve_project(platform: Platform, who: Identity, run: RunRequest, archive
     try:
         authorize_code_upload(platform.settings, who, family.project)
     except Forbidden as refusal:
-        raise NotFound(f"{what}, and you lack permission to send it", refusal.hint) from None
+        raise NotFound(f"{what}, and you lack permission to upload it", refusal.hint) from None
     raise NotFound(what, "Run tondo train in the project's folder to upload the code.")
 
 
 @operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run")
 def cancel(platform: Platform, run: str) -> ListedRun | RunState:
-    """Cancels a run, so that it registers no version."""
+    """Cancels a training run. No model version is registered."""
     return runs.cancel(platform, run)

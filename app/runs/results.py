@@ -1,4 +1,4 @@
-"""Results of the operations on training runs. Times are RFC 3339 in UTC."""
+"""Result types for training run operations. Timestamps are RFC 3339 in UTC."""
 
 from typing import Any, NotRequired, final
 
@@ -8,13 +8,13 @@ from tondo.training.results import TuningSummary
 
 
 class StartedRun(TypedDict):
-    """The id of a run that was accepted."""
+    """The ID of a newly submitted run."""
 
     run: str
 
 
 class RunState(TypedDict):
-    """The phase of a run; nothing more is known if it was cancelled before it started."""
+    """A run's phase and status message. A run canceled before it started has only these fields."""
 
     run: str
     phase: str
@@ -22,7 +22,10 @@ class RunState(TypedDict):
 
 
 class RunCosts(TypedDict):
-    """The compute time of a run, null if not recorded; ``cost`` is also null without prices."""
+    """A run's compute time and cost.
+
+    Fields are null if usage was not recorded. ``cost`` is also null if no prices are configured.
+    """
 
     cpuSeconds: float | None
     gpuSeconds: float | None
@@ -30,7 +33,7 @@ class RunCosts(TypedDict):
 
 
 class RunCode(TypedDict, total=False):
-    """The code that a run used, if recorded; ``dirty`` means that it had uncommitted changes."""
+    """The code revision that a run used. ``dirty`` is true if there were uncommitted changes."""
 
     digest: str
     commit: str
@@ -38,7 +41,7 @@ class RunCode(TypedDict, total=False):
 
 
 class ListedRun(RunState, RunCosts):
-    """A run with its test metrics; ``seconds`` is null until it ends."""
+    """A run summary with test metrics. ``seconds`` is null until the run finishes."""
 
     model: str
     by: str
@@ -76,9 +79,10 @@ class TrainingDetails(TypedDict, total=False):
 
 @final
 class TrainingResult(TrainingDetails):
-    """The result of a successful run; ``version`` is null if it used a sample or stopped early.
+    """The result of a successful training run.
 
-    With ``nothingToDo``, that version had the same inputs, and no other optional key is present.
+    ``version`` is null if the run used a sample or stopped early. If ``nothingToDo`` is true,
+    ``version`` is an existing version with identical inputs, and other optional keys are omitted.
     """
 
     run: str
@@ -94,7 +98,7 @@ class TrainingResult(TrainingDetails):
 
 
 class RunError(TypedDict):
-    """Why a run failed; ``type`` is the name of the exception class."""
+    """A failed run's error. ``type`` is the exception class name."""
 
     type: str
     what: str
@@ -102,14 +106,14 @@ class RunError(TypedDict):
 
 
 class RunTrainingSet(TypedDict):
-    """The id of a run's training set, and the snapshot id of each table that it read."""
+    """A run's training set ID and the snapshot ID of each input table."""
 
     training_set: str
     snapshots: dict[str, int]
 
 
 class RunOutputs(TypedDict, total=False):
-    """The parts of a run that depend on its phase, and on whether it registered a version."""
+    """Optional run fields, which depend on the phase and whether a version was registered."""
 
     progress: tuple[str, int, int] | None
     error: RunError
@@ -122,14 +126,14 @@ class RunOutputs(TypedDict, total=False):
 
 
 class RunDetails(ListedRun, RunOutputs):
-    """A run with its result or error; until it ends, ``progress`` is [step, done, total]."""
+    """A run's full details. While the run is active, ``progress`` is [step, done, total]."""
 
     folder: str
     report: str
 
 
 class ResultOnlyKeys(TrainingDetails, total=False):
-    """The keys that a result adds to its run; absent if the result is on another machine."""
+    """Result fields merged into a finished run. Omitted if the result is on another machine."""
 
     family: str
     toMaterialize: list[str]
@@ -140,14 +144,14 @@ class FinishedRun(RunDetails, ResultOnlyKeys):
 
 
 class RunDifference(TypedDict):
-    """A parameter, metric or other field that differs, with one value per run."""
+    """A parameter, metric or other field that differs between runs, with one value per run."""
 
     name: str
     values: list[Any]
 
 
 class RunComparison(TypedDict):
-    """The fields that differ between runs, and those that are equal."""
+    """A comparison of runs, split into differing and equal fields."""
 
     runs: list[str]
     different: list[RunDifference]
@@ -155,7 +159,7 @@ class RunComparison(TypedDict):
 
 
 class PredictionCosts(TypedDict, total=False):
-    """The CPU time and cost of a number of predictions; empty if they were not measured."""
+    """The total CPU time and cost of ``predictions`` predictions. Empty if not profiled."""
 
     predictions: int
     cpuSeconds: float

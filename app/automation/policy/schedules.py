@@ -11,7 +11,7 @@ from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 
 LATE = 10 * MINUTE
-"""A run counts as missed once it is this late."""
+"""The delay after which a scheduled run counts as missed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class Skip:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Do nothing yet."""
+    """The decision to take no action yet."""
 
     why: str
 
@@ -41,18 +41,18 @@ Decision = Begin | Skip | Wait
 def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) -> Decision:
     """Decides whether to start the run scheduled for ``due`` (UTC µs).
 
-    ``running`` names the schedule's active run, if any. A schedule's runs never overlap.
+    ``running`` is the ID of the schedule's active run, if any. A schedule's runs never overlap.
     """
     if running:
         return Wait(f"run {running} has not finished")
     if due is None:
-        return Wait("it has no fixed times")
+        return Wait("no cron expression is set")
     if now < due:
         return Wait(f"the next run is at {format_time(due)}")
-    last = latest_time(spec.cron, spec.timezone, due, now)
-    if now - last < LATE:
-        return Begin(f"it was due at {format_time(last)}")
-    missed = f"the run at {format_time(last)} was missed"
+    last_due = latest_time(spec.cron, spec.timezone, due, now)
+    if now - last_due < LATE:
+        return Begin(f"it was due at {format_time(last_due)}")
+    missed = f"the run at {format_time(last_due)} was missed"
     if spec.missed == "skip":
         return Skip(f"{missed}; the schedule skips missed runs")
     return Begin(f"{missed}, so it runs now")
@@ -65,16 +65,18 @@ def decide_by_changes(
     now: int,
     last_trained: int | None = None,
 ) -> Decision:
-    """Decides whether changed inputs call for a new run. Times are UTC µs.
+    """Decides whether input changes should trigger a run. Timestamps are UTC µs.
 
     ``changes`` maps watched tables and models to change times. ``last_started`` is the start of the
     latest run, and ``last_trained`` is the start of the latest run that was not killed.
     """
     if last_started is None:
         return Begin("it has not trained yet")
-    fresh = [name for name, at in changes.items() if last_trained is None or at > last_trained]
-    if not fresh:
+    changed_inputs = [
+        name for name, at in changes.items() if last_trained is None or at > last_trained
+    ]
+    if not changed_inputs:
         return Wait("nothing has changed since the last run")
     if now < last_started + spec.cool_down:
         return Wait(f"cooling down until {format_time(last_started + spec.cool_down)}")
-    return Begin(f"{', '.join(fresh)} changed")
+    return Begin(f"{', '.join(changed_inputs)} changed")

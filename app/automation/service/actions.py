@@ -1,7 +1,7 @@
 """Executes rule actions through the same commands and gates as manual changes.
 
-An action may be retried after a crash. Any change that the rule made since its decision then counts
-as done, even if someone has reverted it.
+Actions are idempotent, because they may be retried after a crash. A retry skips changes that the
+rule already applied, even if a user has since reverted them.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
 
 Train = Callable[[RunRequest], None]
-"""Starts a training run, unless its job has already started."""
+"""A callback that starts a training run. It does nothing if the job already exists."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +61,15 @@ class RuleActions:
 
     def _retrain(self, rule: Resource, firing: Firing) -> str:
         if self.catalog.find("Run", firing.run) is None:
-            by, why = rule.address, f"{rule.address}: {firing.why}"
+            actor, reason = rule.address, f"{rule.address}: {firing.why}"
             request = RunRequest(
-                firing.family, {}, promote=True, run_id=firing.run, why=why, by=by, if_new=True
+                firing.family,
+                {},
+                promote=True,
+                run_id=firing.run,
+                why=reason,
+                by=actor,
+                if_new=True,
             )
             self.train(request)
         return f"{firing.run} was started"
@@ -78,7 +84,7 @@ class RuleActions:
         if current == firing.version:
             return f"it was already {firing.alias}"
         if current is not None and current > firing.version:
-            raise Conflict(f"version {current}, which is newer, is {firing.alias}")
+            raise Conflict(f"{firing.alias} already points to the newer version {current}")
         self._check_not_reverted(firing, firing.alias)
         if firing.alias == CHAMPION:
             self._check_passed_gates(version)
@@ -99,26 +105,30 @@ class RuleActions:
                 "Set version: NUMBER in a deployment, or use then: promote to move an alias.",
             )
         older = [each for each in pinned if numbers[each.address] < firing.version]
-        due = [each for each in older if not self._was_pinned(each, firing)]
-        if older and not due:
+        to_update = [each for each in older if not self._was_pinned(each, firing)]
+        if older and not to_update:
             raise Conflict(
                 f"{_join_addresses(older)} was reverted from this version to an older one",
                 "To deploy it anyway, set the version number in the deployment.",
             )
         self._check_not_reverted(firing, CHAMPION)
         self._check_passed_gates(self.gallery.get(firing.family, firing.version))
-        if not due:
-            return f"{_join_addresses(pinned)} has this version or a newer one"
-        changed = [replace(each, spec={**each.spec, "version": firing.version}) for each in due]
+        if not to_update:
+            return f"{_join_addresses(pinned)} already uses this version or a newer one"
+        changed = [
+            replace(each, spec={**each.spec, "version": firing.version}) for each in to_update
+        ]
         self.commands.apply(**apply_arguments(changed, []), actor=rule.address, reason=firing.why)
-        text, replaced = (
-            f"{_join_addresses(due)} has this version now",
-            [numbers[d.address] for d in due],
+        summary, replaced = (
+            f"{_join_addresses(to_update)} was updated to this version",
+            [numbers[d.address] for d in to_update],
         )
-        return self._with_warnings(text, self.gallery.get(firing.family, firing.version), replaced)
+        return self._with_warnings(
+            summary, self.gallery.get(firing.family, firing.version), replaced
+        )
 
     def _with_warnings(self, summary: str, version: ModelVersion, replaced: Iterable[int]) -> str:
-        """Adds a warning for each replaced version that the new one was not compared with."""
+        """Appends a warning for each replaced version that was not compared with ``version``."""
         messages = [summary]
         for number in sorted(set(replaced)):
             with suppress(NotFound):  # a deployment may name a version that does not exist
@@ -128,7 +138,7 @@ class RuleActions:
         return "; warning: ".join(filter(None, messages))
 
     def _retire(self, rule: Resource, firing: Firing) -> str:
-        """Deletes the deployments of the family."""
+        """Deletes the model family's deployments."""
         deployments = self._deployments(rule, firing)
         targets = [each for each in deployments if not self._has_retired(rule, firing, each)]
         addresses = [(each.kind, each.name) for each in targets]
@@ -136,24 +146,29 @@ class RuleActions:
         return f"{_join_addresses(targets) or 'no deployment'} was deleted"
 
     def _check_not_reverted(self, firing: Firing, alias: str) -> None:
-        """Raises Conflict if the alias went from the version to an older one, or was removed."""
+        """Raises Conflict if the alias was rolled back or removed from this version."""
         moves = [m for m in self.gallery.history(firing.family) if m.alias == alias]
         last = next((m for m in reversed(moves) if firing.version in (m.previous, m.to)), None)
         if last and last.to != firing.version and (last.to or 0) < firing.version:
             raise Conflict(
-                f"{last.actor or 'somebody'} took {alias} back from it",
+                f"{last.actor or 'a user'} removed the {alias} alias from this version",
                 f"To promote it anyway: tondo models promote {firing.about} --alias {alias}",
             )
 
     def _check_passed_gates(self, version: ModelVersion) -> None:
-        """Raises Conflict for a version that was never champion, and has passed no gates here."""
+        """Raises Conflict if the version failed its gates or was imported without a gate check.
+
+        Former champions are exempt.
+        """
         if was_champion(self.gallery, version):
             return
-        promote = f"To promote it anyway: tondo models promote {version.name}"
-        if why := gate_failure(self.catalog, version):
-            raise Conflict(f"its gates held it: {why}", f"{promote} --force --reason TEXT")
+        hint = f"To promote it anyway: tondo models promote {version.name}"
+        if failure := gate_failure(self.catalog, version):
+            raise Conflict(
+                f"the version failed its gates: {failure}", f"{hint} --force --reason TEXT"
+            )
         if version.lineage.origin:
-            raise Conflict("it was imported, and no gates have compared it here", promote)
+            raise Conflict("the version was imported without a gate check", hint)
 
     def _deployments(self, rule: Resource, firing: Firing) -> list[Resource]:
         """Returns the family's deployments, limited to the rule's project if it has one.
@@ -161,21 +176,21 @@ class RuleActions:
         If the family belongs to another project, that project's deployments are included.
         """
         stored = self.catalog.list("Deployment")
-        of_family = [s.resource for s in stored if s.resource.spec["family"] == firing.family]
+        deployments = [s.resource for s in stored if s.resource.spec["family"] == firing.family]
         if not rule.project:
-            return of_family
+            return deployments
         family = self.catalog.find("ModelFamily", firing.family)
         projects = {rule.project, family.resource.project if family else ""}
-        return [each for each in of_family if each.project in projects]
+        return [each for each in deployments if each.project in projects]
 
     def _was_pinned(self, deployment: Resource, firing: Firing) -> bool:
         """Returns whether a deployment was previously pinned to the version."""
         specs = [e.was.spec for e in self.catalog.events("Deployment", deployment.name) if e.was]
-        named = [(spec["family"], reference_of(spec["version"])) for spec in specs]
-        return (firing.family, firing.version) in named
+        past_targets = [(spec["family"], reference_of(spec["version"])) for spec in specs]
+        return (firing.family, firing.version) in past_targets
 
     def _has_retired(self, rule: Resource, firing: Firing, deployment: Resource) -> bool:
-        """Whether the rule deleted a deployment for the same version, and somebody undid that."""
+        """Returns whether the rule already deleted this deployment for the same version."""
         events = self.catalog.events("Deployment", deployment.name)
         return any(
             (event.actor, event.action) == (rule.address, "delete")

@@ -43,10 +43,15 @@ class Backfill:
         except Cancelled:
             raise
         except TondoError as error:
-            version, why = None, error.what
+            version, reason = None, error.what
         else:
-            version, why = result["version"], result["why"]
-        return {"until": format_time(moment), "run": request.run_id, "version": version, "why": why}
+            version, reason = result["version"], result["why"]
+        return {
+            "until": format_time(moment),
+            "run": request.run_id,
+            "version": version,
+            "why": reason,
+        }
 
 
 def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> Backfill:
@@ -62,11 +67,11 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
         hint = f"Run: tondo features materialize {spec.view}"
         raise BadInput(f"Schedule/{schedule} does not train a model", hint)
     for run in running:
-        is_of_family = run.resource.spec["model"] == spec.family  # any caller can set why
-        if is_of_family and run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
+        is_same_family = run.resource.spec["model"] == spec.family  # any caller can set why
+        if is_same_family and run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
             name = run.resource.name
             hint = f"Wait for it to finish: tondo runs follow {name}"
-            raise Conflict(f"{name}, a run of this schedule, has not finished", hint)
+            raise Conflict(f"this schedule's run {name} has not finished", hint)
     times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
     if not times:
         raise BadInput(f"Schedule/{schedule} is never due in this range", "Check its cron field.")
@@ -74,6 +79,6 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     if not isinstance(split, RollingSplit):
         raise BadInput(
             f"{spec.family} has no rolling split, so every run would train on the same data",
-            "Use a RollingSplit, whose periods move with the time of the run.",
+            "Use a RollingSplit, whose periods are relative to the run's scheduled time.",
         )
     return Backfill(platform, schedule, spec, tuple(times))

@@ -30,10 +30,10 @@ _STUCK_HOURS = 6
 
 
 class Jobs(Protocol):
-    """Runs commands as jobs, which are named by their kind and subject."""
+    """Runs commands as background jobs, identified by kind and subject."""
 
     def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
-        """Starts a job, unless one of its kind is running; returns whether it did."""
+        """Starts a job. Returns False if a job of the same kind is already running."""
 
     def outcome(self, kind: str, subject: str) -> Outcome | None:
         """Returns the latest matching job's outcome, or None if it is still running."""
@@ -49,16 +49,16 @@ class BackgroundJobs:
     needs_snapshot: Callable[[], bool]
 
     def start(self, kind: JobKind, subject: str = "") -> bool:
-        """Starts a job, unless one of its kind is running; returns whether it did."""
-        home, work = self.platform.home, JOB_KINDS[kind]
+        """Starts a job. Returns False if a job of the same kind is already running."""
+        home, job_kind = self.platform.home, JOB_KINDS[kind]
         matches = (
             each for each in read_records(home) if (each.kind, each.subject) == (kind, subject)
         )
         previous = next(matches, None)
-        # Ray forgets how the previous job ended when the next one takes its name.
+        # Save the previous job's outcome first: Ray discards it when the job name is reused.
         record = (previous and self._refresh_record(previous)) or JobRecord(kind, subject)
-        command = [word.format(subject) for word in work.command.split()]
-        if not self.jobs.start(kind, work.name.format(subject), command):
+        command = [word.format(subject) for word in job_kind.command.split()]
+        if not self.jobs.start(kind, job_kind.name.format(subject), command):
             return False
         write_record(home, replace(record, retry=None))
         return True
@@ -84,9 +84,9 @@ class BackgroundJobs:
         if not outcome.failure:
             clear_record(self.platform.home, record.kind, record.subject)
             return None
-        pause = backoff(record.failures, _MIN_BACKOFF, _MAX_BACKOFF)
-        record = replace(record, retry=self.platform.clock.now() + pause)
-        if not outcome.was_stopped:  # a restart neither raises an alert nor ends one
+        delay = backoff(record.failures, _MIN_BACKOFF, _MAX_BACKOFF)
+        record = replace(record, retry=self.platform.clock.now() + delay)
+        if not outcome.was_stopped:  # a restart neither raises nor resolves an alert
             record = replace(record, failure=outcome.failure, failures=record.failures + 1)
         write_record(self.platform.home, record)
         return record
@@ -106,13 +106,13 @@ class BackgroundJobs:
 
 
 def check_for_stuck_jobs(platform: Platform) -> None:
-    """Raises Unavailable while a background job of any kind has been running for too long.
+    """Raises Unavailable if a background job has been running for too long.
 
-    Only one job of a kind runs at a time, so one that hangs holds up the work of all projects.
+    Only one job of each kind runs at a time, so a hung job blocks all projects.
     """
-    cluster, before = platform.cluster(), platform.clock.now() - _STUCK_HOURS * HOUR
-    if cluster is not None and (stuck := chores_started_before(cluster, before)):
+    cluster, cutoff = platform.cluster(), platform.clock.now() - _STUCK_HOURS * HOUR
+    if cluster is not None and (stuck := chores_started_before(cluster, cutoff)):
         raise Unavailable(
-            f"the job {stuck[0]} has been running for over {_STUCK_HOURS} hours, and holds up "
-            f"others of its kind. If it hangs, run: ray job stop {stuck[0]}"
+            f"the job {stuck[0]} has been running for over {_STUCK_HOURS} hours and is blocking "
+            f"other jobs of the same kind. To stop it, run: ray job stop {stuck[0]}"
         )

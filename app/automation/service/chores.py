@@ -26,11 +26,11 @@ from tondo.features.system.clock import Clock
 
 _STARTED_KEY = "began"
 _MONITOR_BATCH_SIZE = 500
-"""Monitors per job. A full batch takes minutes when it uses the replicas' counts."""
+"""The maximum number of monitors per job. A full batch of quick checks takes minutes."""
 _CHECKS_PER_STAGE, _MIN_INTERVAL = 10, 5 * MINUTE
 """Checks per rollout stage, and their minimum interval, since each check starts a process."""
 _STARTUP_GRACE = MINUTE
-"""A job that was only just recorded may not have reached Ray yet."""
+"""The grace period for a newly recorded job to appear in Ray."""
 _MIN_BACKOFF, _LOST_JOB_BACKOFF = MINUTE, 5 * MINUTE
 """The initial backoff after a failure, and after a monitor job that recorded no result."""
 _log = logging.getLogger("tondo.control")
@@ -40,11 +40,11 @@ Chore = Callable[[], bool | None]
 
 
 class Chores:
-    """Calls each chore at its interval (µs); 0 means never.
+    """Runs periodic tasks at their intervals (µs). An interval of 0 disables a task.
 
-    The first call is a quarter of the interval after the platform's start. That is late enough not
-    to slow the start down, and soon enough for a platform that is restarted often. A chore that
-    fails is retried with backoff. ``report`` gets the name of each chore and its error, if any.
+    Each task first runs a quarter of its interval after startup, so it does not slow down startup
+    but still runs on a platform that restarts often. Failed tasks are retried with backoff. The
+    ``report`` callback receives the task name and its error, or None.
     """
 
     def __init__(
@@ -59,22 +59,22 @@ class Chores:
         self.report = report
         self._failures = Counter[str]()
         for name in chores.keys() - self._due.keys():
-            report(name, None)  # it may have been failing before it was switched off
+            report(name, None)  # it may have been failing before it was disabled
 
     def __call__(self) -> Mapping[str, int]:
-        """Calls the chores that are due, and counts those that have started something."""
+        """Runs the due tasks. Returns a count of 1 for each task that started work."""
         started = {}
         for name, due in self._due.items():
-            now, (every, chore) = self._clock.now(), self._chores[name]
+            now, (interval, chore) = self._clock.now(), self._chores[name]
             if now < due:
                 continue
-            self._due[name] = now + every
+            self._due[name] = now + interval
             try:
                 if chore():
                     started[name] = 1
             except Exception as error:
-                _log.warning("%s did not start: %s", name, error)
-                self._due[name] = now + backoff(self._failures[name], _MIN_BACKOFF, every)
+                _log.warning("%s failed to start: %s", name, error)
+                self._due[name] = now + backoff(self._failures[name], _MIN_BACKOFF, interval)
                 self._failures[name] += 1
                 self.report(name, error)
             else:
@@ -96,7 +96,7 @@ class Monitors:
     check: Callable[[Sequence[str]], bool]
 
     def __call__(self) -> bool:
-        """Returns whether a check was started."""
+        """Starts the most overdue check. Returns whether a job started."""
         now = self.clock.now()
         times = [(_next_check_time(monitor), monitor) for monitor in self.catalog.list("Monitor")]
         due = [monitor for time, monitor in sorted(times, key=itemgetter(0)) if time <= now]
@@ -107,7 +107,7 @@ class Monitors:
         if not self.check(names):
             return False
         for name in names:
-            # Read again: a quick check may have ended, or somebody may have deleted the monitor.
+            # Reload the monitor: its check may have finished, or it may have been deleted.
             if (monitor := self.catalog.find("Monitor", name)) is not None:
                 detail = {**monitor.status.detail, **_lost_check_detail(monitor), _STARTED_KEY: now}
                 self.catalog.set_status("Monitor", name, replace(monitor.status, detail=detail))
@@ -116,20 +116,23 @@ class Monitors:
 
 def _next_check_time(monitor: StoredResource) -> float:
     """Returns when the next check is due (UTC µs), or infinity for a manual monitor."""
-    every, detail = MonitorSpec.model_validate(monitor.resource.spec).every, monitor.status.detail
-    if not every:
+    interval, detail = (
+        MonitorSpec.model_validate(monitor.resource.spec).every,
+        monitor.status.detail,
+    )
+    if not interval:
         return math.inf
     last, failures = (
         int(detail.get(_STARTED_KEY, monitor.created_at)),
         int(detail.get("failures") or 0),
     )
     if _has_no_result(monitor):
-        return last + backoff(failures, _LOST_JOB_BACKOFF, every)
-    return last + (backoff(failures - 1, _MIN_BACKOFF, every) if failures else every)
+        return last + backoff(failures, _LOST_JOB_BACKOFF, interval)
+    return last + (backoff(failures - 1, _MIN_BACKOFF, interval) if failures else interval)
 
 
 def _has_no_result(monitor: StoredResource) -> bool:
-    """Whether the last check that was started has recorded neither a result nor an error."""
+    """Returns whether the latest check started but has not recorded a result or an error."""
     detail = monitor.status.detail
     return _STARTED_KEY in detail and bool(detail.get("at", 0) < detail[_STARTED_KEY])
 
@@ -147,7 +150,7 @@ def _lost_check_detail(monitor: StoredResource) -> dict[str, object]:
 
 
 def _is_quick(monitor: StoredResource) -> bool:
-    """Whether a check needs only what the replicas have counted."""
+    """Returns whether the check can use the replicas' input counts instead of reading rows."""
     spec = MonitorSpec.model_validate(monitor.resource.spec)
     return spec.rows == "served" and not spec.segment
 
@@ -165,7 +168,7 @@ class Adaptations:
     _last: dict[str, int] = field(default_factory=dict)
 
     def __call__(self) -> bool:
-        """Returns whether an adaptation was started."""
+        """Starts rebalancing the first experiment that is due. Returns whether a job started."""
         now = self.clock.now()
         for stored in self.catalog.in_phase("Experiment", RUNNING):
             name, spec = stored.resource.name, ExperimentSpec.model_validate(stored.resource.spec)
@@ -191,7 +194,7 @@ class Rollouts:
     _last: dict[str, int] = field(default_factory=dict)
 
     def __call__(self) -> bool:
-        """Returns whether a comparison was started."""
+        """Starts a comparison for the first rollout that is due. Returns whether a job started."""
         now = self.clock.now()
         for stored in self.catalog.in_phase("Deployment", *IN_STAGE):
             name, spec = stored.resource.name, DeploymentSpec.model_validate(stored.resource.spec)
@@ -209,20 +212,24 @@ class Rollouts:
 
 
 def end_lost_runs(platform: Platform, catalog: Catalog) -> bool:
-    """Closes runs whose process has died; returns whether there were any."""
-    before = platform.clock.now() - _STARTUP_GRACE
-    runs = [run for run in catalog.in_phase("Run", *OPEN) if run.updated_at < before]
-    silent = [run for run in runs if not is_run_active(platform.home.training / run.resource.name)]
+    """Finalizes runs whose process has died. Returns whether any were found."""
+    cutoff = platform.clock.now() - _STARTUP_GRACE
+    runs = [run for run in catalog.in_phase("Run", *OPEN) if run.updated_at < cutoff]
+    inactive_runs = [
+        run for run in runs if not is_run_active(platform.home.training / run.resource.name)
+    ]
     cluster = platform.cluster()
-    if not silent or cluster is None:
+    if not inactive_runs or cluster is None:
         return False
     # Some shared file systems do not expose locks to other machines.
-    alive = open_jobs(cluster)
-    lost = [run.resource.name for run in silent if run.resource.spec["job"] not in alive]
-    for name in lost:
+    active_jobs = open_jobs(cluster)
+    lost_runs = [
+        run.resource.name for run in inactive_runs if run.resource.spec["job"] not in active_jobs
+    ]
+    for name in lost_runs:
         run = catalog.get("Run", name)
         if run.status.phase in OPEN:  # it may have ended since it was listed
             catalog.set_status(
                 "Run", name, close_lost_run(platform.home, platform.settings, run).status
             )
-    return bool(lost)
+    return bool(lost_runs)

@@ -24,7 +24,7 @@ Key = tuple[str, int]
 
 @dataclass(frozen=True, slots=True)
 class Firing:
-    """An action (``then``) that a rule triggered for a version, possibly unfinished.
+    """A pending or completed action (``then``) that a rule triggered for a model version.
 
     ``changes`` and ``moves`` are the catalog and model registry positions before the action; the
     rule's later changes belong to this firing. ``run`` is the run ID to use for retraining.
@@ -43,7 +43,7 @@ class Firing:
 
     @property
     def about(self) -> str:
-        """``family:version``."""
+        """The model version that triggered the rule, as ``family:version``."""
         return f"{self.family}:{self.version}"
 
 
@@ -80,7 +80,7 @@ class RuleEventFeed:
     _homes: Mapping[str, FamilyScope] = field(default_factory=dict)
 
     def renew(self) -> None:
-        """Starts a new poll by clearing the pages that the rules share."""
+        """Clears the cached log pages at the start of a poll."""
         self._latest, self._pages, self._homes = {}, {}, {}
 
     def start(self, rule: StoredResource, spec: RuleSpec, course: RuleCursor | None) -> int:
@@ -109,23 +109,23 @@ class RuleEventFeed:
         if (log_id, after) not in self._pages:
             self._pages[log_id, after] = log.after(after, PAGE_SIZE)
         page = self._pages[log_id, after]
-        hits = [h for h in page if h.event == spec.when and self.selects(rule, spec, h.family)]
+        matches = [h for h in page if h.event == spec.when and self.selects(rule, spec, h.family)]
         end = page[-1].position if page else after
         if len(page) < PAGE_SIZE:
             end = max(end, self._latest[log_id])  # the page may include newer entries
-        news = [(happening, replace(cursor, position=happening.position)) for happening in hits]
-        return news, replace(cursor, position=end)
+        events = [(event, replace(cursor, position=event.position)) for event in matches]
+        return events, replace(cursor, position=end)
 
     def mark_seen(self, rule: StoredResource, cursor: RuleCursor) -> None:
-        """Stores a rule's position in memory, since not every position is persisted."""
+        """Caches a rule's log position in memory between checkpoints."""
         key = rule_key(rule), cursor.event
         self._seen[key] = max(cursor.position, self._seen.get(key, 0))
 
     def selects(self, rule: StoredResource, spec: RuleSpec, family: str) -> bool:
         """Returns whether a rule applies to a family."""
         project = rule.resource.project
-        is_narrow = bool(spec.labels) or (project != "" and is_pattern(spec.given))
-        if is_narrow and not self._homes:
+        needs_scopes = bool(spec.labels) or (project != "" and is_pattern(spec.given))
+        if needs_scopes and not self._homes:
             stored = self.catalog.list("Deployment", "ModelFamily", "Project")
             self._homes = family_scopes(each.resource for each in stored)
         return rule_applies_to(project, spec, family, self._homes.get(family, FamilyScope()))
@@ -135,23 +135,23 @@ class RuleEventFeed:
     ) -> EventPage:
         """Returns one event per family for the latest scheduled time that is due."""
         now = self.clock.now()
-        if cursor.position > now + DAY:  # the clock was wrong by more than a correction
+        if cursor.position > now + DAY:  # the clock was set back by more than a day
             cursor = replace(cursor, position=now, family="")
         due = cursor.position
         if not cursor.family:
-            first = next(times_after(spec.cron, spec.timezone, due), None)
-            if first is None or first > now:
+            next_due = next(times_after(spec.cron, spec.timezone, due), None)
+            if next_due is None or next_due > now:
                 return (), cursor
-            due = latest_time(spec.cron, spec.timezone, first, now)
+            due = latest_time(spec.cron, spec.timezone, next_due, now)
         families = (name for name in self.gallery.families() if name > cursor.family)
         pending = [family for family in families if self.selects(rule, spec, family)]
         text = f"was checked, as scheduled for {format_time(due)}"
         end = replace(cursor, position=due, family="")
-        news = [
+        events = [
             (RuleEvent(0, due, SCHEDULE, family, text=text), replace(end, family=family))
             for family in pending[:PAGE_SIZE]
         ]
-        return news, end if len(pending) <= PAGE_SIZE else news[-1][1]
+        return events, end if len(pending) <= PAGE_SIZE else events[-1][1]
 
 
 def rule_key(rule: StoredResource) -> Key:

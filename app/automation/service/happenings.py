@@ -18,12 +18,12 @@ RULE: Final = "rule"
 
 
 class Registry(Gallery, Audit, Protocol):
-    """A model registry with its log."""
+    """A model registry that also exposes its audit log."""
 
 
 @dataclass(frozen=True, slots=True)
 class RuleEvent:
-    """A log entry written ``at`` UTC µs. Rules ignore entries without an ``event``.
+    """A log entry with the timestamp ``at`` (UTC µs). Rules ignore it if ``event`` is empty.
 
     ``version`` defaults to the family's newest version. ``alert`` is the alert kind.
     """
@@ -39,25 +39,28 @@ class RuleEvent:
 
 @dataclass(frozen=True, slots=True)
 class RuleEventLog:
-    """An event log: ``latest()`` is its last position; ``after(position, limit)`` reads it."""
+    """Read access to an event log.
+
+    ``latest()`` returns the last position, and ``after(position, limit)`` returns a page of events.
+    """
 
     latest: Callable[[], int]
     after: Callable[[int, int], Sequence[RuleEvent]]
 
-    def position_at(self, moment: int, now: int) -> int:
-        """Returns the position of the last entry at or before ``moment`` (UTC µs).
+    def position_at(self, timestamp: int, now: int) -> int:
+        """Returns the position of the last entry at or before ``timestamp`` (UTC µs).
 
-        An entry that is dated after ``now`` was made before the clock was set back.
+        Entries dated after ``now`` count as old, since they predate a clock reset.
         """
-        latest, span = self.latest(), _SEARCH_WINDOW
+        latest, window = self.latest(), _SEARCH_WINDOW
         while True:
-            start = max(latest - span, 0)
-            for entry in reversed(self.after(start, span)):
-                if not moment < entry.at <= now:
+            start = max(latest - window, 0)
+            for entry in reversed(self.after(start, window)):
+                if not timestamp < entry.at <= now:
                     return entry.position
             if not start:
                 return 0
-            span *= 8
+            window *= 8
 
 
 _SEARCH_WINDOW = 100
@@ -67,10 +70,10 @@ _SEARCH_WINDOW = 100
 def event_logs(catalog: Catalog, gallery: Audit, alerts: AlertStore) -> Mapping[str, RuleEventLog]:
     """Maps each event type to the log that records it."""
 
-    def versions(after: int, limit: int) -> Sequence[RuleEvent]:
+    def registry_events(after: int, limit: int) -> Sequence[RuleEvent]:
         return [_registry_event(entry) for entry in gallery.entries(after, limit)]
 
-    def phases(after: int, limit: int) -> Sequence[RuleEvent]:
+    def rollout_events(after: int, limit: int) -> Sequence[RuleEvent]:
         events = catalog.events("Deployment", after=after, limit=limit)
         return [_rollout_event(catalog, event) for event in events]
 
@@ -78,8 +81,8 @@ def event_logs(catalog: Catalog, gallery: Audit, alerts: AlertStore) -> Mapping[
         return [_alert_event(catalog, alert) for alert in alerts.after(after, limit)]
 
     registry, changes = (
-        RuleEventLog(gallery.position, versions),
-        RuleEventLog(catalog.position, phases),
+        RuleEventLog(gallery.position, registry_events),
+        RuleEventLog(catalog.position, rollout_events),
     )
     return {
         "version": registry,
@@ -92,33 +95,33 @@ def event_logs(catalog: Catalog, gallery: Audit, alerts: AlertStore) -> Mapping[
 
 
 def _registry_event(entry: AuditEntry) -> RuleEvent:
-    happening, data = RuleEvent(entry.position, entry.at), entry.data
+    base_event, data = RuleEvent(entry.position, entry.at), entry.data
     if entry.action in _VERSION_EVENTS:
         event, text = _VERSION_EVENTS[entry.action]
         family, _, number = entry.subject.rpartition(":")
-        return replace(happening, event=event, family=family, version=int(number), text=text)
+        return replace(base_event, event=event, family=family, version=int(number), text=text)
     if entry.action != "move_alias" or data["alias"] != CHAMPION:
-        return happening
+        return base_event
     if data["to"] in (None, data["from"]):
-        return happening
+        return base_event
     fields = {"family": entry.subject, "version": data["to"]}
-    return replace(happening, event="champion", text="became champion", **fields)
+    return replace(base_event, event="champion", text="became champion", **fields)
 
 
 _VERSION_EVENTS = {"create": ("version", "was registered"), "label": ("labelled", "was labelled")}
 
 
 def _rollout_event(catalog: Catalog, event: Event) -> RuleEvent:
-    happening = RuleEvent(event.position, event.at)
+    base_event = RuleEvent(event.position, event.at)
     deployment, version = catalog.find("Deployment", event.name), event.data.get("version")
     if event.action != PHASE or version is None or deployment is None:
-        return happening
+        return base_event
     if event.data["from"] not in (
         deployment_status.STAGING,
         deployment_status.PROMOTING,
         deployment_status.ROLLING_BACK,
     ):
-        return happening  # no rollout ended
+        return base_event  # no rollout ended
     phase, kind, text = event.data["to"], "", ""
     if phase == deployment_status.STEADY:
         kind, text = "rolled_out", "is served by"
@@ -126,19 +129,19 @@ def _rollout_event(catalog: Catalog, event: Event) -> RuleEvent:
         kind, text = "rolled_back", "was rolled back by"
     family = deployment.resource.spec["family"]
     message = f"{text} Deployment/{event.name}"
-    return replace(happening, event=kind, family=family, version=version, text=message)
+    return replace(base_event, event=kind, family=family, version=version, text=message)
 
 
 def _alert_event(catalog: Catalog, alert: StoredAlert) -> RuleEvent:
-    happening, (kind, _, name) = RuleEvent(alert.id, alert.since), alert.resource.partition("/")
+    base_event, (kind, _, name) = RuleEvent(alert.id, alert.since), alert.resource.partition("/")
     stored = catalog.find(kind, name)
     if alert.kind not in CHOICES["alert"] or stored is None or "family" not in stored.resource.spec:
-        return happening
+        return base_event
     return replace(
-        happening,
+        base_event,
         event="alert",
         family=stored.resource.spec["family"],
         version=alert.version or None,
-        text=f"has an alert of {alert.resource}: {alert.text}",
+        text=f"triggered an alert on {alert.resource}: {alert.text}",
         alert=alert.kind,
     )

@@ -42,7 +42,7 @@ from tondo.training.gallery import ModelVersion, aliases_of, having
 _POLL_BUDGET = SECOND
 """The time budget per poll. Remaining events wait, so the control loop is not blocked."""
 _CHECKPOINT_ENTRIES = 100
-"""A rule's position is persisted after this many entries that do not match it."""
+"""The number of non-matching log entries after which a rule's position is persisted."""
 _MAX_ATTEMPTS = 5
 """The maximum attempts per action. Failures during a platform outage do not count."""
 _FAILED = "failed"
@@ -52,7 +52,7 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(slots=True)
 class Rules:
-    """Applies all rules on each call, except drift rules, which monitor checks apply."""
+    """The rule engine. Drift rules are excluded, because monitor checks evaluate them."""
 
     catalog: Catalog
     gallery: Registry
@@ -64,7 +64,7 @@ class Rules:
     _until: int = 0
 
     def __call__(self) -> bool:
-        """Returns whether a rule acted."""
+        """Polls every rule for new events. Returns whether any rule fired."""
         self.feed.renew()
         self._until = self.clock.now() + _POLL_BUDGET
         rules = self.catalog.list("Rule")
@@ -83,7 +83,9 @@ class Rules:
             return spec.when != DRIFT and self._poll(rule, spec)
         except Exception as error:  # one failure must not stop the other rules
             address = rule.resource.address
-            _log.warning("%s will try again: %s", address, error, extra={"resource": address})
+            _log.warning(
+                "%s failed and will be retried: %s", address, error, extra={"resource": address}
+            )
             return False
 
     def _poll(self, rule: StoredResource, spec: RuleSpec) -> bool:
@@ -93,26 +95,26 @@ class Rules:
         if has_acted:
             rule, cursor = self._finish(rule, cursor)
         events, end = self.feed.new_events(rule, spec, cursor)
-        waited: tuple[Condition, ...] = ()
-        for index, (event, reached) in enumerate(events):
-            is_late = index > 0 and self.clock.now() >= self._until
-            decision = None if is_late else self._decide(rule, spec, event)
+        conditions: tuple[Condition, ...] = ()
+        for index, (event, next_cursor) in enumerate(events):
+            is_over_budget = index > 0 and self.clock.now() >= self._until
+            decision = None if is_over_budget else self._decide(rule, spec, event)
             if decision is None:
                 end = cursor
                 break
             if isinstance(decision, Firing):
-                rule, cursor = self._fire(rule, reached, decision, *waited)
-                has_acted, waited = True, ()
+                rule, cursor = self._fire(rule, next_cursor, decision, *conditions)
+                has_acted, conditions = True, ()
             else:
-                waited, cursor = (Condition(WAITED, True, spec.when, decision),), reached
+                conditions, cursor = (Condition(WAITED, True, spec.when, decision),), next_cursor
         stored = rule_cursor(rule)
-        is_far = (
+        needs_checkpoint = (
             stored is None
             or end.position >= stored.position + _CHECKPOINT_ENTRIES
             or spec.when == SCHEDULE
         )
-        if waited or (is_far and end != stored):
-            self._save(rule, end, *waited)
+        if conditions or (needs_checkpoint and end != stored):
+            self._save(rule, end, *conditions)
         self.feed.mark_seen(rule, end)
         return has_acted
 
@@ -144,7 +146,7 @@ class Rules:
     def _decide(
         self, rule: StoredResource, spec: RuleSpec, event: RuleEvent
     ) -> Firing | str | None:
-        """Returns the action for an event, or the reason to take none.
+        """Returns the action for an event, or the reason for skipping the event.
 
         Returns None while the version's run is active, because its gates are checked last.
         """
@@ -161,24 +163,24 @@ class Rules:
     def _evaluate(
         self, rule: StoredResource, spec: RuleSpec, event: RuleEvent, version: ModelVersion
     ) -> Firing | str:
-        now, why = self.clock.now(), f"{version.name} {event.text}"
+        now, reason = self.clock.now(), f"{version.name} {event.text}"
         if spec.only_if:
             champion = self._champion(version, spec)
             outcome = evaluate(spec.only_if, facts_of(version, champion, now, event.alert))
-            why += f"; {outcome.text}" if outcome.text else ""
+            reason += f"; {outcome.text}" if outcome.text else ""
             if not outcome.holds:
-                return f"{why}, so only_if does not hold"
+                return f"{reason}, so only_if does not hold"
         limits = RetrainingPolicy(0, spec.cool_down, spec.budget, spec.budget_window)
-        if early := too_early(self._action_times(rule, spec)[version.family], limits, now):
-            return f"{why}, but {early}"
+        if limit_reason := too_early(self._action_times(rule, spec)[version.family], limits, now):
+            return f"{reason}, but {limit_reason}"
         if spec.dry_run:
-            return f"{why}; it would {spec.then}, but this is a dry run"
+            return f"{reason}; it would {spec.then}, but this is a dry run"
         return Firing(
             then=spec.then,
             alias=spec.alias,
             family=version.family,
             version=version.version,
-            why=why,
+            why=reason,
             changes=self.catalog.position(),
             moves=self.gallery.position(),
             run=new_run_id(version.family),
@@ -193,7 +195,11 @@ class Rules:
         return newest[0]
 
     def _champion(self, version: ModelVersion, spec: RuleSpec) -> ModelVersion | None:
-        """The champion, or the one that a version replaced, if the event is about the version."""
+        """Returns the champion to compare the version with.
+
+        If the version is itself the champion, returns its predecessor, except for alert and
+        schedule rules.
+        """
         moves = self.gallery.history(version.family)
         number = aliases_of(moves).get(CHAMPION)
         if number == version.version and spec.when not in (ALERT, SCHEDULE):
@@ -206,7 +212,7 @@ class Rules:
         return None if number is None else self.gallery.get(version.family, number)
 
     def _action_times(self, rule: StoredResource, spec: RuleSpec) -> Mapping[str, list[int]]:
-        """Returns, by family, the action times (UTC µs) that count toward the limits."""
+        """Returns each family's action timestamps (UTC µs), for the cooldown and budget."""
         key = rule_key(rule), rule.generation
         if key not in self._earlier:
             times = self._earlier[key] = defaultdict[str, list[int]](list)
@@ -249,16 +255,16 @@ class Rules:
         """Records a failed action, and re-raises the error if a retry may succeed."""
         what, hint = getattr(error, "what", str(error)), getattr(error, "hint", "")
         text, is_refused = f"{firing.about}: {what}", isinstance(error, TondoError)
-        tries = firing.tries + (0 if isinstance(error, Unavailable) else 1)
-        if isinstance(error, Unavailable) or (not is_refused and tries < _MAX_ATTEMPTS):
+        attempts = firing.tries + (0 if isinstance(error, Unavailable) else 1)
+        if isinstance(error, Unavailable) or (not is_refused and attempts < _MAX_ATTEMPTS):
             condition = Condition(ACTED, False, "TryingAgain", text, hint=hint)
-            self._save(rule, replace(cursor, firing=replace(firing, tries=tries)), condition)
+            self._save(rule, replace(cursor, firing=replace(firing, tries=attempts)), condition)
             raise error
         reason = "Refused" if is_refused else "Failed"
         condition = Condition(ACTED, False, reason, text, hint=hint)
         cursor = replace(cursor, firing=None)
-        if earlier := self._earlier.get((rule_key(rule), rule.generation)):
-            del earlier[firing.family][-1:]
+        if action_times := self._earlier.get((rule_key(rule), rule.generation)):
+            del action_times[firing.family][-1:]
         return self._save_with_audit(rule, cursor, firing.about, _FAILED, what, condition), cursor
 
     def _save_with_audit(
@@ -266,8 +272,8 @@ class Rules:
         rule: StoredResource,
         cursor: RuleCursor,
         subject: str,
-        order: str,
-        why: str,
+        action: str,
+        reason: str,
         *conditions: Condition,
     ) -> StoredResource:
         """Saves the cursor together with an audit log entry."""
@@ -275,7 +281,7 @@ class Rules:
         def update(before: Status, now: int) -> Status:
             return status_of(rule, before, cursor, now, *conditions)
 
-        data = {"order": order, "of": subject, "reason": why}
+        data = {"order": action, "of": subject, "reason": reason}
         return self.catalog.order("Rule", rule.resource.name, update, rule.resource.address, data)
 
     def _save(
@@ -289,7 +295,7 @@ def make_rules(platform: Platform, catalog: Catalog, gallery: Registry, train: T
     """Creates the rule engine for the process that owns the catalog and registry."""
     clock, alerts = platform.clock, AlertStore(platform.home.alerts)
     commands = ControlService(catalog, gallery, platform.table_sizes)
-    is_heard = platform.settings.alerts.has_receiver
-    act = RuleActions(catalog, gallery, commands, alerts, train, clock, is_heard)
+    has_receiver = platform.settings.alerts.has_receiver
+    actions = RuleActions(catalog, gallery, commands, alerts, train, clock, has_receiver)
     feed = RuleEventFeed(catalog, gallery, event_logs(catalog, gallery, alerts), clock)
-    return Rules(catalog, gallery, feed, act, clock)
+    return Rules(catalog, gallery, feed, actions, clock)

@@ -70,17 +70,21 @@ class Schedules:
 
     def _look(self, schedule: StoredResource, quotas: TrainingQuotas) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.platform.clock.now()
-        by = f"{schedule.resource.address}: "  # also the runs of its backfills
+        prefix = f"{schedule.resource.address}: "  # also matches backfill runs
         family_runs = self.catalog.list_by_prefix("Run", f"{spec.family}-")
-        runs = [run for run in family_runs if str(run.resource.spec.get("why", "")).startswith(by)]
+        runs = [
+            run for run in family_runs if str(run.resource.spec.get("why", "")).startswith(prefix)
+        ]
         runs.sort(key=lambda run: run.created_at)
         running = next((run.resource.name for run in runs if run.status.phase in OPEN), "")
-        started = [run for run in runs if run.status.detail.get("by") == schedule.resource.address]
+        scheduled_runs = [
+            run for run in runs if run.status.detail.get("by") == schedule.resource.address
+        ]
         due = due_time(schedule, spec, now)
         decision = decide_by_time(spec, due, running, now)
         is_timed = not isinstance(decision, Wait)
         if isinstance(decision, Wait) and not running:
-            decision = self._check_changes(spec, started, decision, now)
+            decision = self._check_changes(spec, scheduled_runs, decision, now)
         if isinstance(decision, Begin) and (quota_error := quotas.over(spec.family)):
             decision, is_timed = Wait(quota_error), False
         if is_timed:
@@ -89,7 +93,7 @@ class Schedules:
         run = self._record(schedule, spec, decision.why, now) if is_due else None
         # Store the next due time before starting the job, so that it cannot start twice.
         current = run.resource.name if run else running
-        finished = [each for each in started if each.status.phase not in OPEN]
+        finished = [each for each in scheduled_runs if each.status.phase not in OPEN]
         status = _status(schedule, decision, due, current, finished, now)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
@@ -98,10 +102,10 @@ class Schedules:
         return run is not None
 
     def _check_changes(
-        self, spec: ScheduleSpec, runs: Sequence[StoredResource], waits: Wait, now: int
+        self, spec: ScheduleSpec, runs: Sequence[StoredResource], cron_wait: Wait, now: int
     ) -> Decision:
         if not (spec.new_data or spec.upstream):
-            return waits
+            return cron_wait
         last_started = runs[-1].created_at if runs else None
         trained_at = max((r.created_at for r in runs if message_of(r) != LOST), default=None)
         changes = self._table_change_times(spec, runs) if spec.new_data else {}
@@ -110,8 +114,8 @@ class Schedules:
                 if (at := _changed_at(gallery, name)) is not None:
                     changes[name] = at
         decision = decide_by_changes(spec, last_started, changes, now, trained_at)
-        is_both = isinstance(decision, Wait) and spec.cron
-        return Wait(f"{waits.why}; {decision.why}") if is_both else decision
+        has_both_reasons = isinstance(decision, Wait) and spec.cron
+        return Wait(f"{cron_wait.why}; {decision.why}") if has_both_reasons else decision
 
     def _table_change_times(
         self, spec: ScheduleSpec, runs: Sequence[StoredResource]
@@ -128,14 +132,14 @@ class Schedules:
         return changes
 
     def _record(
-        self, schedule: StoredResource, spec: ScheduleSpec, why: str, now: int
+        self, schedule: StoredResource, spec: ScheduleSpec, reason: str, now: int
     ) -> StoredResource:
         name = new_run_id(spec.family)
         run_spec = {
             "model": spec.family,
             "settings": dict(spec.settings),
             "job": job_of(name),
-            "why": f"{schedule.resource.address}: {why}",
+            "why": f"{schedule.resource.address}: {reason}",
         }
         status = run_status(PENDING, "its job is starting", now, {"by": schedule.resource.address})
         return save_run(self.catalog, name, run_spec, status)
@@ -191,12 +195,12 @@ def _status(
 ) -> Status:
     """Builds a schedule's status: its activity, last result and skipped runs."""
     phase = "Training" if running else "Waiting"
-    last = finished[-1] if finished else None
+    last_run = finished[-1] if finished else None
     conditions = [Condition("Training", bool(running), phase, decision.why)]
-    if last is not None:
-        is_good = last.status.phase in (SUCCEEDED, UNCHANGED)
-        text = f"{last.resource.name}: {message_of(last)}"
-        conditions.append(Condition("LastRunSucceeded", is_good, last.status.phase, text))
+    if last_run is not None:
+        has_succeeded = last_run.status.phase in (SUCCEEDED, UNCHANGED)
+        text = f"{last_run.resource.name}: {message_of(last_run)}"
+        conditions.append(Condition("LastRunSucceeded", has_succeeded, last_run.status.phase, text))
     missed = schedule.status.condition("Skipped")
     if isinstance(decision, Skip):
         missed = Condition("Skipped", True, "Missed", decision.why, at=now)
@@ -205,15 +209,15 @@ def _status(
     detail: dict[str, Any] = {
         "next": None if due is None else format_time(due),
         "run": running or None,
-        "lastRun": last.resource.name if last else None,
-        "lastResult": last.status.phase if last else None,
+        "lastRun": last_run.resource.name if last_run else None,
+        "lastResult": last_run.status.phase if last_run else None,
     }
-    dated = tuple(condition.since(schedule.status, now) for condition in conditions)
-    return Status(schedule.generation, phase, dated, detail)
+    timestamped = tuple(condition.since(schedule.status, now) for condition in conditions)
+    return Status(schedule.generation, phase, timestamped, detail)
 
 
 def _changed_at(gallery: Gallery, name: str) -> int | None:
-    """Returns when a family last gained a version, or when its alias last moved."""
+    """Returns when a family's newest version was created or, for an alias, when it last moved."""
     family, reference = read_reference(name)
     if isinstance(reference, str):
         times = [move.at for move in gallery.history(family) if move.alias == reference]

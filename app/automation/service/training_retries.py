@@ -37,16 +37,16 @@ class TrainingRetries:
     start: Callable[[RunRequest], None]
 
     def __call__(self) -> bool:
-        """Returns whether a run was started."""
+        """Starts the retries that are due. Returns whether any started."""
         failed = [
             r for r in self.catalog.in_phase("Run", FAILED) if r.status.detail.get("transient")
         ]
         has_started = False
         for family in sorted({run.resource.spec["model"] for run in failed}):
             run = self._run_to_retry(family)
-            starter = run and self._starter(run)
-            if run and starter and not TrainingQuotas(self.platform).over(family):
-                self._retry(run, starter)
+            trigger = run and self._starter(run)
+            if run and trigger and not TrainingQuotas(self.platform).over(family):
+                self._retry(run, trigger)
                 has_started = True
         return has_started
 
@@ -72,18 +72,22 @@ class TrainingRetries:
         return runs[0] if self.platform.clock.now() >= due else None
 
     def _starter(self, run: StoredResource) -> StoredResource | None:
-        """The schedule or rule that started a run, unless it was changed or deleted since."""
+        """Returns the schedule or rule that triggered a run, or None if since edited or deleted."""
         kind, _, name = str(run.status.detail.get("by")).partition("/")
-        starter = self.catalog.find(kind, name) if kind in ("Rule", "Schedule") else None
-        if starter is None:
+        trigger = self.catalog.find(kind, name) if kind in ("Rule", "Schedule") else None
+        if trigger is None:
             return None
         events = self.catalog.events(kind, name, since=run.created_at + 1)
-        return None if any(event.action in ("create", "update") for event in events) else starter
+        return None if any(event.action in ("create", "update") for event in events) else trigger
 
-    def _retry(self, failed: StoredResource, starter: StoredResource) -> None:
-        spec, by, now = failed.resource.spec, starter.resource.address, self.platform.clock.now
+    def _retry(self, failed_run: StoredResource, trigger: StoredResource) -> None:
+        spec, actor, now = (
+            failed_run.resource.spec,
+            trigger.resource.address,
+            self.platform.clock.now,
+        )
         name = new_run_id(spec["model"])
-        status = run_status(PENDING, f"retrying {failed.resource.name}", now(), {"by": by})
+        status = run_status(PENDING, f"retrying {failed_run.resource.name}", now(), {"by": actor})
         run = save_run(self.catalog, name, {**spec, "job": job_of(name)}, status)
         try:
             origin = self.catalog.get("ModelFamily", spec["model"]).resource.origin
@@ -91,10 +95,10 @@ class TrainingRetries:
                 spec["model"],
                 {key: str(value) for key, value in spec.get("settings", {}).items()},
                 project=project_of(Path(origin)) if origin else None,
-                promote=starter.resource.kind == "Rule" or bool(starter.resource.spec["promote"]),
+                promote=trigger.resource.kind == "Rule" or bool(trigger.resource.spec["promote"]),
                 run_id=name,
                 why=spec["why"],
-                by=by,
+                by=actor,
                 if_new=True,
             )
             self.start(request)

@@ -23,10 +23,10 @@ _BUSY = "Materializing"
 
 
 class Materializations(Protocol):
-    """The jobs that materialize views."""
+    """Starts and tracks materialization jobs."""
 
     def start(self, view: str) -> bool:
-        """Starts the job for a view; returns False if it has to wait for another."""
+        """Starts materializing a view. Returns False if another job is still running."""
 
     def outcome(self, view: str) -> Outcome | None:
         """Returns the outcome of a view's last job, or None if it is still running."""

@@ -1,4 +1,4 @@
-"""Batch predictions: a model version over a file or table, in this process or on the cluster."""
+"""Runs batch prediction on a file or table, in-process or on the cluster."""
 
 from __future__ import annotations
 
@@ -71,9 +71,9 @@ def predict_rows(
     """
     if is_lake_table(spine):
         with platform.catalog() as catalog:
-            reader = _writing_project(catalog, project, version.family)
+            reading_project = _writing_project(catalog, project, version.family)
         spine = _stored_name(platform, project, spine)
-        spine = batch_table(platform, reader, spine) or spine
+        spine = batch_table(platform, reading_project, spine) or spine
     write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
     if not is_lake_table(out):
         return write(format, part, out, project)
@@ -89,7 +89,7 @@ def predict_rows(
 
 
 def _writing_project(catalog: Catalog, project: str, family: str) -> str:
-    """The caller's project if it is applied, and otherwise the model's."""
+    """Returns the caller's project if it exists, or else the model's project."""
     if catalog.find("Project", project) is not None:
         return project
     stored = catalog.find("ModelFamily", family)
@@ -116,18 +116,18 @@ def _write_predictions(
         raise BadInput(f"{run!r} is not a valid run id", "Use letters, digits, dots and dashes.")
     check_whole(version)
     digest = version.package(part)
-    find = platform.artifacts().path
-    package = load_package(find(digest), digest)
-    plan, answer = package.plan, package.manifest.answer
-    model = BatchModel(version.family, version.version, digest, find, run)
+    artifact_path = platform.artifacts().path
+    package = load_package(artifact_path(digest), digest)
+    plan, output_spec = package.plan, package.manifest.answer
+    model = BatchModel(version.family, version.version, digest, artifact_path, run)
     is_table, lake = is_lake_table(out), platform.lake()
     path = platform.home.reports / "predictions.parquet" if is_table else Path(out)
     if is_table:
         if out in lake.tables() and run in lake.describe(out).digests:
-            what = f"{out} already has the predictions of run {run}"
-            raise Conflict(what, "Choose another id with --run.")
+            what = f"{out} already contains the predictions of run {run}"
+            raise Conflict(what, "Pass a different ID with --run.")
         path.parent.mkdir(parents=True, exist_ok=True)
-    check_output(path, pa.schema([(PREDICTION, answer.arrow)]))
+    check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
     with scratch_beside(path) as folder:
         rows, joined, remarks = Path(spine), folder / "joined.parquet", Remarks()
         if is_lake_table(spine):
@@ -135,7 +135,7 @@ def _write_predictions(
             write_tables(rows, [lake.scan(spine)])
         rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
         report = create_join(platform, advance)(plan, rows, joined, time_column=time_column)
-        check_columns(pq.read_schema(joined).names, answer)
+        check_columns(pq.read_schema(joined).names, output_spec)
         value_remarks = [
             *bad_value_remarks(plan, report.bad_values, report.rows),
             *empty_feature_remarks(plan, joined),
@@ -149,11 +149,11 @@ def _write_predictions(
             predictions = pq.read_table(target)
             with platform.catalog() as catalog:
                 _check_readable(catalog, out, predictions)
-            marks = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
+            markers = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
             with load_lock(quota := StorageQuota.of(platform, project)):
                 quota.check_tables([predictions])
                 lake.create(TableSpec(out, predictions.schema.remove_metadata()))
-                lake.append(out, predictions, digest=run, summary=marks)
+                lake.append(out, predictions, digest=run, summary=markers)
     return {
         "out": out,
         "rows": count,
@@ -178,10 +178,10 @@ def _check_readable(catalog: Catalog, table: str, predictions: pa.Table) -> None
                 missing = column.null_count
             if missing:
                 raise BadInput(
-                    f"{table} is the table of source {source.name}, which needs a time in "
-                    f"{name!r}; {missing:,} of {len(predictions):,} rows have none",
+                    f"{table} backs source {source.name}, which requires a timestamp in "
+                    f"{name!r}; {missing:,} of {len(predictions):,} rows are missing it",
                     "Choose another table with --out, or write to a file and load it with "
-                    f"tondo features ingest {source.name} FILE, which checks the rows.",
+                    f"tondo features ingest {source.name} FILE, which validates the rows.",
                 )
 
 
@@ -207,7 +207,7 @@ def is_lake_table(name: str) -> bool:
 def _predict(
     platform: Platform, model: BatchModel, joined: Path, out: Path, advance: ProgressCallback
 ) -> int:
-    """Scores the joined rows into ``out``, using shared storage if nodes lack this disk."""
+    """Scores the joined rows into ``out``, staging them in shared storage for remote nodes."""
     rows = pq.read_metadata(joined).num_rows
     run, exchange = runner_for(platform, "predictions", rows, advance)
     if not exchange:

@@ -33,7 +33,7 @@ _CORRUPTION_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, Runtim
 
 
 class BundleRecord(TypedDict):
-    """A serialized version and, if it failed its gates, the reason."""
+    """A serialized model version. ``held`` is its gate failure, if any."""
 
     version: dict[str, Any]
     held: str
@@ -56,10 +56,10 @@ class Bundle:
         """Extracts only the files listed in the record into an empty folder."""
         sizes = self.record["files"]
         if sum(sizes.values()) > MOST_BYTES:
-            raise BadInput(f"it contains more than {MOST_BYTES / 1e9:.0f} GB")
+            raise BadInput(f"the uncompressed size exceeds {MOST_BYTES / 1e9:.0f} GB")
         for name, size in sizes.items():
             if not _is_safe_path(name) or self._archive.getinfo(name).file_size != size:
-                raise DamagedData(f"its entry {name!r} is not what was signed")
+                raise DamagedData(f"entry {name!r} does not match the signed manifest")
             path = folder / name
             path.parent.mkdir(parents=True, exist_ok=True)
             with self._archive.open(name) as source, path.open("xb") as target:
@@ -67,7 +67,7 @@ class Bundle:
 
 
 def is_bundle(file: Path) -> bool:
-    """Returns whether a file's name or content marks it as a bundle, even a damaged one."""
+    """Detects a bundle by its extension or content. Corrupt bundles also match."""
     if file.suffix == _SUFFIX:
         return True
     if not file.is_file():
@@ -76,12 +76,12 @@ def is_bundle(file: Path) -> bool:
         with zipfile.ZipFile(file) as archive:
             return _RECORD in archive.namelist()
     except _CORRUPTION_ERRORS:
-        with file.open("rb") as start:
-            return start.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
+        with file.open("rb") as stream:
+            return stream.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
 
 
 def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path], key: Path) -> str:
-    """Writes a record and artifacts, each under a name, and signs them with the key at ``key``.
+    """Writes a bundle and signs it with the private key in the file ``key``.
 
     The record must contain the digests of the artifacts. Returns the public key.
     """
@@ -105,10 +105,10 @@ def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path]
 
 @contextmanager
 def open_bundle(file: Path) -> Iterator[Bundle]:
-    """Opens a bundle and verifies its signature. The caller must check the signer.
+    """Opens a bundle and verifies its signature. The caller must check that the signer is trusted.
 
-    Errors, also those from inside the block, name the file. Raises BadInput for an unsigned file,
-    DamagedData for an altered one.
+    Raises BadInput if the file is unsigned, or DamagedData if it was modified. The file name is
+    added to error messages, including errors raised in the ``with`` block.
     """
     try:
         with zipfile.ZipFile(file) as archive:
@@ -136,7 +136,9 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
         raise DamagedData("it was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
     if record["format"] != FORMAT:
-        raise BadInput(f"its format is {record['format']}, not {FORMAT}", "Upgrade Tondo.")
+        raise BadInput(
+            f"unsupported format {record['format']}, expected {FORMAT}", "Upgrade Tondo."
+        )
     return Bundle(record, signature.key, archive)
 
 
@@ -147,7 +149,7 @@ def _read(archive: zipfile.ZipFile, name: str) -> bytes:
 
 
 def _is_safe_path(name: str) -> bool:
-    """Whether a relative path stays below the folder that it starts from."""
+    """Returns whether a path is relative, normalized and free of directory traversal."""
     path = PurePosixPath(name)
-    is_plain = path.as_posix() == name and bool(path.parts)
-    return is_plain and not path.is_absolute() and ".." not in path.parts
+    is_normalized = path.as_posix() == name and bool(path.parts)
+    return is_normalized and not path.is_absolute() and ".." not in path.parts

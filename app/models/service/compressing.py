@@ -1,4 +1,4 @@
-"""Builds cheaper variants of a version and registers the selected variant."""
+"""Builds compressed variants of a model version and registers the selected variant."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def compress(
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     if package.parts:
         raise BadInput(
-            f"{version.name} has two towers, which cannot be compressed",
+            f"{version.name} is a two-tower model, which cannot be compressed",
             "Train it with smaller layers: --set hidden=[32]",
         )
     limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
@@ -65,27 +65,29 @@ def compress(
             platform.clock,
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
-        served = _served_features(platform, run.frame.plan)
+        served_features = _served_features(platform, run.frame.plan)
         with retraining_slot(platform, version, run):
-            candidates, impossible = variants(context, version.version, package, limit, served)
-        best, why = choose(candidates, limit)
-        is_new = register and best.name != ORIGINAL
+            candidates, skipped = variants(
+                context, version.version, package, limit, served_features
+            )
+        best, reason = choose(candidates, limit)
+        should_register = register and best.name != ORIGINAL
         return {
             "model": version.name,
             "metric": version.primary_metric,
             "maxLoss": limit,
             "variants": [_row(variant) for variant in candidates],
-            "notMade": impossible,
+            "notMade": skipped,
             "picked": best.name,
-            "why": why,
+            "why": reason,
             "registered": _register_variant(platform, version, run, best, advance)
-            if is_new
+            if should_register
             else None,
         }
 
 
 def _served_features(platform: Platform, plan: ServicePlan) -> pa.Table | None:
-    """The newest logged features of the service, None if there are none."""
+    """Returns the feature service's most recently logged features, or None if there are none."""
     with platform.gallery() as gallery:
         versions = compatible_versions(platform, gallery, plan)
     _, rows = logged_features(platform.lake(), plan, versions)
@@ -102,21 +104,21 @@ def _register_variant(
     advance: ProgressCallback,
 ) -> TrainingResult:
     """Registers a variant in a new run, with the original's rows and gates."""
-    lineage, id = version.lineage, new_run_id(version.family)
-    folder = platform.home.training / id
+    lineage, run_id = version.lineage, new_run_id(version.family)
+    folder = platform.home.training / run_id
     folder.mkdir(parents=True)
     if not lineage.training_set:
         shutil.copy(run.frame.paths[0], folder / run.frame.paths[0].name)
     inputs = RunInputs(
-        run_id=id,
+        run_id=run_id,
         frames={version.service: run.frame},
         folder=folder,
         code=CodeState(lineage.code_digest, lineage.commit, lineage.dirty),
         plans={version.service: run.frame.plan},
         parents=(version.version,),
     )
-    why = f"{best.name} variant of {version.name}"
-    request = RunRequest(version.family, {}, run_id=id, why=why)
+    reason = f"{best.name} variant of {version.name}"
+    request = RunRequest(version.family, {}, run_id=run_id, why=reason)
     model = replace(best.model, baselines=(), step_resources={})  # it is trained already
     with (
         control(platform, f"tondo models compress {version.name}") as commands,

@@ -40,8 +40,8 @@ def measure_difference(
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
     old, new = (Label(each.target, each.lineage.training_set) for each in (older, newer))
-    if why := label_change(old, new, platform.home.training_sets):
-        what = f"{older.name} and {newer.name} are not comparable, because {why}"
+    if reason := label_change(old, new, platform.home.training_sets):
+        what = f"{older.name} and {newer.name} are not comparable, because {reason}"
         raise BadInput(what, "Compare versions that were trained on the same label.")
     packages = {v.name: _package(platform.artifacts(), v) for v in (first, second)}
     advance("find the rows", 0, 0)
@@ -56,20 +56,28 @@ def measure_difference(
             platform.clock,
             _ignore_progress,
         )
-        test = (run.model.prepare or steps.prepare)(context).test
-        other = packages[older.name]
-        answer = packages[newer.name].manifest.answer
-        if other.manifest.answer != answer or not covers(run.frame.plan, other.plan):
+        test_split = (run.model.prepare or steps.prepare)(context).test
+        older_package = packages[older.name]
+        output_spec = packages[newer.name].manifest.answer
+        if older_package.manifest.answer != output_spec or not covers(
+            run.frame.plan, older_package.plan
+        ):
             what = f"{older.name} has different outputs or features than {newer.name}"
             raise BadInput(what, "Retrain the older version.")
-        unseen, _ = unseen_rows(run.model, test, load_seen_rows(older, platform.home.training_sets))
-        if len(unseen) < min(MIN_UNSEEN_ROWS, len(test.label)):
+        unseen, _ = unseen_rows(
+            run.model, test_split, load_seen_rows(older, platform.home.training_sets)
+        )
+        if len(unseen) < min(MIN_UNSEEN_ROWS, len(test_split.label)):
             what = f"{older.name} may have been trained on the test rows of {newer.name}"
-            raise BadInput(what, "Train a version that is tested on newer rows.")
-        rows = [_score(packages[version.name], test).take(unseen) for version in (first, second)]
+            raise BadInput(what, "Train a version with a more recent test set.")
+        rows = [
+            _score(packages[version.name], test_split).take(unseen) for version in (first, second)
+        ]
     metric = newer.primary_metric
-    first_value, second_value = [MEASURES[answer.kind][metric](each, answer) for each in rows]
-    change, margin = difference(rows[0], rows[1], answer, metric)
+    first_value, second_value = [
+        MEASURES[output_spec.kind][metric](each, output_spec) for each in rows
+    ]
+    change, margin = difference(rows[0], rows[1], output_spec, metric)
     assert first_value is not None  # difference() raises if either is undefined
     assert second_value is not None
     return {

@@ -33,7 +33,7 @@ from tondo.training.results import ModelOrigin
 
 
 def export_version(platform: Platform, reference: str, out: Path) -> ExportedModel:
-    """Writes a version with its package and evaluation into one signed file.
+    """Exports a version's metadata, package and evaluation as a signed bundle.
 
     An existing file is replaced. Raises Conflict for a version whose package was pruned, or whose
     training run has not finished.
@@ -43,12 +43,12 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
         if is_open(catalog, version):
             what = f"the run of {version.name} has not finished, so its gates are still pending"
             raise Conflict(what, "Wait for the run to finish.")
-        held = gate_failure(catalog, version)
+        failure = gate_failure(catalog, version)
     check_whole(version)
     paths = {name: platform.artifacts().path(digest) for name, digest in _artifacts(version)}
     with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.absolute().parent) as folder:
         file = Path(folder, "version")
-        record: BundleRecord = {"version": to_data(version), "held": held}
+        record: BundleRecord = {"version": to_data(version), "held": failure}
         key = write_bundle(file, record, paths, platform.home.signing_key)
         file.replace(out)
     return {"version": version.name, "file": str(out), "bytes": out.stat().st_size, "key": key}
@@ -59,7 +59,7 @@ def import_file(
 ) -> TrainingResult | ImportedModel:
     """Registers a model file, or a version that another installation exported.
 
-    ``trust`` has keys of installations whose versions are accepted, besides those in the settings.
+    ``trust`` lists signing keys to trust in addition to those in the settings.
     """
     from tondo.app.runs.service.training import run_here
 
@@ -75,7 +75,7 @@ def import_file(
     options = request.project, request.promote, request.fill, request.positive_class
     if any(options) or request.classes or request.model_output or request.learned_until is not None:
         raise BadInput(
-            f"{request.file.name} is an exported version, which was evaluated where it was trained",
+            f"{request.file.name} is an exported version, so it can only be imported unchanged",
             "Remove all options except --trust. Promote it with tondo models promote.",
         )
     return import_version(platform, request.family, request.file, trusted)
@@ -84,10 +84,10 @@ def import_file(
 def import_version(
     platform: Platform, family: str, file: Path, trusted: Iterable[str]
 ) -> ImportedModel:
-    """Registers an exported version under the next number of its family, with the same package.
+    """Registers an exported version as its family's next version.
 
-    Importing it again has no effect, except that a pruned package is stored again. Raises BadInput
-    or DamagedData, with nothing written, for a file that is not from a trusted installation.
+    Importing is idempotent, but restores a pruned package. Raises BadInput or DamagedData before
+    writing anything if the file is untrusted or corrupt.
     """
     installation_key = installation_public_key(platform.home.signing_key)
     trusted_keys = {*trusted, *platform.settings.models.keys, installation_key}
@@ -130,11 +130,11 @@ def _check_artifacts(version: ModelVersion, folder: Path) -> None:
     """Raises DamagedData if the artifacts or predictions differ from the signed version."""
     for name, digest in _artifacts(version):
         if not (folder / name).exists() or tree_digest(folder / name) != digest:
-            raise DamagedData(f"its {name} is not the one that was signed")
+            raise DamagedData(f"the {name} does not match its signed digest")
     with_retries(lambda: validate_in_child(folder / "package", version.digest))
     family = load_package(folder / "package", version.digest).manifest.family
     if family != version.family:
-        raise DamagedData(f"its package was made for {family}, not for {version.family}")
+        raise DamagedData(f"the package belongs to family {family}, not {version.family}")
 
 
 def _draft(source: ModelVersion, bundle: Bundle) -> ModelVersion:

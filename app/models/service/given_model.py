@@ -24,13 +24,13 @@ def model_file(source: str | Path) -> Iterator[Path]:
         yield pack_mlflow_model(path, scratch) if path.is_dir() else path
 
 
-def _download(address: str, folder: Path) -> Path:
+def _download(uri: str, folder: Path) -> Path:
     from mlflow.artifacts import download_artifacts
     from mlflow.exceptions import MlflowException
 
     folder.mkdir()
     try:
-        return Path(download_artifacts(address, dst_path=str(folder)))
+        return Path(download_artifacts(uri, dst_path=str(folder)))
     except MlflowException as error:
-        hint = "Set MLFLOW_TRACKING_URI to the server that has it, and MLFLOW_TRACKING_TOKEN."
-        raise NotFound(f"{address} cannot be downloaded: {error.message}", hint) from error
+        hint = "Set MLFLOW_TRACKING_URI and MLFLOW_TRACKING_TOKEN for your MLflow server."
+        raise NotFound(f"{uri} cannot be downloaded: {error.message}", hint) from error

@@ -1,7 +1,7 @@
 """Deletes the packages of old, unused model versions, but retains their metadata.
 
-A version is marked in the registry before its package is deleted. An interruption therefore leaves
-at most packages that nothing uses, which the next run deletes.
+A version is marked as pruned before its package is deleted, so an interruption can only leave
+orphaned packages. The next prune removes them.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _BATCH_SIZE = 1_000
 
 @dataclass(frozen=True, slots=True)
 class PruningCandidate:
-    """An old version, the size of its package, and the reason to keep it, if there is one."""
+    """A version old enough to prune. ``kept_for`` is the reason to retain it, if any."""
 
     version: ModelVersion
     bytes: int
@@ -54,16 +54,16 @@ class PruningPlan:
 
     @property
     def to_prune(self) -> list[PruningCandidate]:
-        """The versions that lose their packages."""
+        """The versions whose packages will be deleted."""
         return [each for each in self.old if not each.kept_for]
 
     @property
     def sizes(self) -> dict[str, int]:
-        """The packages to delete, with their sizes."""
+        """The size in bytes of each package to delete, by digest."""
         return {**self.left, **{each.version.digest: each.bytes for each in self.to_prune}}
 
     def data(self) -> ModelPruningResult:
-        """The old versions, and the bytes that are freed."""
+        """Returns the plan in JSON form, with the total bytes to free."""
         return {
             "versions": [each.data() for each in self.old],
             "packages": len(self.sizes),
@@ -73,8 +73,8 @@ class PruningPlan:
 
 def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
     """Finds versions older than ``older_than`` µs, except each family's newest ``keep``."""
-    before, artifacts = platform.clock.now() - older_than, platform.artifacts()
-    needs, reasons, left = (
+    cutoff, artifacts = platform.clock.now() - older_than, platform.artifacts()
+    find_usage, reasons, orphaned = (
         _usage_lookup(platform),
         list[tuple[ModelVersion, str]](),
         dict[str, int](),
@@ -83,52 +83,52 @@ def plan_pruning(platform: Platform, keep: int, older_than: int) -> PruningPlan:
         for family in gallery.families():
             versions = gallery.list(family)
             intact = [version for version in versions if version.pruned_at is None]
-            needed = {v.version: why for v in intact if (why := needs(v))}
+            in_use = {v.version: reason for v in intact if (reason := find_usage(v))}
             moves = gallery.history(family)
-            reasons += reasons_to_keep(intact, moves, needed, keep=keep, before=before)
+            reasons += reasons_to_keep(intact, moves, in_use, keep=keep, before=cutoff)
             digests = {v.digest for v in versions if v.pruned_at and v.digest in artifacts}
-            left |= {
+            orphaned |= {
                 digest: artifacts.size(digest) for digest in digests if not _users(gallery, digest)
             }
-        to_prune = {version.name for version, why in reasons if not why}
+        to_prune = {version.name for version, reason in reasons if not reason}
 
         def sharing_reason(version: ModelVersion) -> str:
             """Returns a reason to retain the package if a retained version shares it."""
             users = (name for name in _users(gallery, version.digest) if name not in to_prune)
             return next((f"package of {name}" for name in users), "")
 
-        old = [
+        candidates = [
             PruningCandidate(
-                version, artifacts.size(version.digest), why or sharing_reason(version)
+                version, artifacts.size(version.digest), reason or sharing_reason(version)
             )
-            for version, why in reasons
+            for version, reason in reasons
         ]
-    return PruningPlan(before, tuple(old), left)
+    return PruningPlan(cutoff, tuple(candidates), orphaned)
 
 
 def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
-    """Marks the versions and deletes their packages; returns the bytes that this freed.
+    """Marks the planned versions as pruned and deletes their packages. Returns the bytes freed.
 
     Versions that came into use after planning are skipped.
     """
-    needs = _usage_lookup(platform)
-    names = [(v.family, v.version) for old in plan.to_prune if not needs(v := old.version)]
+    find_usage = _usage_lookup(platform)
+    names = [(v.family, v.version) for old in plan.to_prune if not find_usage(v := old.version)]
     with control(platform, caller) as commands:
         gallery = controlled_gallery(platform, commands)
         for start in range(0, len(names), _BATCH_SIZE):
             gallery.prune(names[start : start + _BATCH_SIZE], actor=whoami())
     artifacts, freed = platform.artifacts(), 0
     # Copying a home resets file times, so require an age of at most one day.
-    before = max(plan.before, platform.clock.now() - DAY)
+    cutoff = max(plan.before, platform.clock.now() - DAY)
     with platform.gallery() as gallery:
         for digest, size in plan.sizes.items():
-            if not _users(gallery, digest) and artifacts.remove(digest, before):
+            if not _users(gallery, digest) and artifacts.remove(digest, cutoff):
                 freed += size
     return freed
 
 
 def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
-    """Returns a function that names the resource using a version, or "" if it is unused.
+    """Returns a function that maps a version to the resource using it, or to "" if unused.
 
     All versions of a family are in use while it trains. So are versions in the prediction log,
     because their packages are needed to interpret the logged features.
@@ -136,12 +136,14 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     with platform.catalog() as catalog:
         resources = catalog.list(*(kind for kind in SPECS if kind != "Run"))
         runs = [current_state(platform, run) for run in catalog.in_phase("Run", *OPEN)]
-    trained = {r.resource.spec["model"]: r.resource.address for r in runs if r.status.phase in OPEN}
+    active_runs = {
+        r.resource.spec["model"]: r.resource.address for r in runs if r.status.phase in OPEN
+    }
     deployed = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
     families = {DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployed}
-    has_answered = cache(partial(may_have_served, platform.lake()))
-    users: dict[Any, str] = {}
-    """The resources that need a version, by its family and number or by its digest."""
+    has_served = cache(partial(may_have_served, platform.lake()))
+    consumers: dict[Any, str] = {}
+    """Maps a (family, version) pair or a package digest to the resource that uses it."""
     for stored in resources:
         spec, detail = stored.resource.spec, stored.status.detail
         family = spec.get("family") or families.get(spec.get("model", ""))
@@ -149,11 +151,15 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
             *((family, number) for number in _version_numbers([spec, detail])),
             *_digests(detail),
         ]
-        users |= dict.fromkeys(versions, stored.resource.address)
+        consumers |= dict.fromkeys(versions, stored.resource.address)
 
     def used_by(v: ModelVersion) -> str:
-        user = trained.get(v.family) or users.get((v.family, v.version)) or users.get(v.digest)
-        return user or ("logged answers" if has_answered(v.family)(v.version) else "")
+        consumer = (
+            active_runs.get(v.family)
+            or consumers.get((v.family, v.version))
+            or consumers.get(v.digest)
+        )
+        return consumer or ("logged answers" if has_served(v.family)(v.version) else "")
 
     return used_by
 
@@ -181,6 +187,6 @@ def _digests(data: Any) -> Iterator[str]:
 
 
 def _users(gallery: Gallery, digest: str) -> list[str]:
-    """The versions with this package that are not pruned."""
+    """Returns the names of the unpruned versions that reference a package."""
     versions = gallery.search(having("digest", digest))
     return [version.name for version in versions if version.pruned_at is None]

@@ -59,7 +59,7 @@ class RecordedRun:
 
 @contextmanager
 def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[RecordedRun]:
-    """Restores the inputs of a version's run for the duration of the block.
+    """Temporarily restores the code and training rows that produced a version.
 
     Raises NotFound if an input is missing, Conflict if rows were erased, and BadInput if the
     version was imported.
@@ -114,7 +114,7 @@ def _restore_train_step(
     if SERVED_ROWS in parameters:
         raise _missing_input_error(
             version,
-            "it was trained on served rows, which are not kept",
+            "it was trained on served rows, which are not retained",
             f"Create a new variant: tondo models compress {teacher.name} --register",
         )
     package = load_package(platform.artifacts().path(teacher.digest), teacher.digest)
@@ -134,11 +134,11 @@ def _code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
                 yield path
                 return
         if code_state(file.parent).digest != lineage.code_digest:
-            why = "was not committed" if lineage.dirty else f"is not in commit {lineage.commit}"
+            reason = "was not committed" if lineage.dirty else f"is not in commit {lineage.commit}"
             raise _missing_input_error(
                 version,
-                f"its code is gone: {file.parent} has changed since, and {why}",
-                "Commit a model before training it.",
+                f"{file.parent} has changed, and the original code {reason}",
+                "Commit the model's code before training.",
             )
         yield file
 
@@ -159,32 +159,32 @@ def _rows(platform: Platform, version: ModelVersion, folder: Path) -> Path:
     """Returns the path of the version's training rows, rejoining them if the file is missing."""
     id = version.lineage.training_set
     if not id:
-        served = platform.home.training / version.lineage.run_id / "served.parquet"
-        if served.exists():
-            return served
+        served_path = platform.home.training / version.lineage.run_id / "served.parquet"
+        if served_path.exists():
+            return served_path
         raise _missing_input_error(
-            version, f"the served rows of its run are gone: {served}", "Train it again."
+            version, f"its file of served rows is missing: {served_path}", "Retrain the model."
         )
     try:
-        rows = load_training_set(platform.home.training_sets / id)
+        training_set = load_training_set(platform.home.training_sets / id)
     except NotFound:
         raise _missing_input_error(
-            version, f"its training set {id} is gone", "Train it again."
+            version, f"its training set {id} is missing", "Retrain the model."
         ) from None
-    if rows.erased:
+    if training_set.erased:
         raise Conflict(
-            f"{version.name} cannot be rebuilt: rows of its training set {id}, or events behind "
-            "it, were erased",
-            "Train it again without them.",
+            f"{version.name} cannot be rebuilt: rows of its training set {id}, or their source "
+            "events, were erased",
+            "Retrain the model on the remaining data.",
         )
-    if rows.path.exists() and file_digest(rows.path) == rows.digest:
-        return rows.path
-    rebuild_set(rows, folder / "data.parquet", local_join(platform.lake()))
+    if training_set.path.exists() and file_digest(training_set.path) == training_set.digest:
+        return training_set.path
+    rebuild_set(training_set, folder / "data.parquet", local_join(platform.lake()))
     return folder / "data.parquet"
 
 
 def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
-    """The plan of the version's service: from its package, else from the project's definitions."""
+    """Loads the version's service plan from its package, or else from the project's definitions."""
     try:
         path = platform.artifacts().path(version.digest)
         return load_package(path, version.digest).plan
@@ -198,14 +198,14 @@ def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
     if changed:
         raise _missing_input_error(
             version,
-            f"its package is gone, and {', '.join(changed)} has been redefined",
+            f"its package is missing, and {', '.join(changed)} has been redefined",
             "Restore the package, or the definitions that the version was trained with.",
         )
     return plan
 
 
 def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback) -> RebuiltModel:
-    """Trains the version again and compares the digests; stores the package if it was lost.
+    """Retrains a version and verifies its package digest. A missing package is restored.
 
     Raises DamagedData if the result differs, as well as the errors of ``recorded_run``.
     """
@@ -245,14 +245,15 @@ def _digest_mismatch_error(
         for name in sorted(recorded)
         if recorded[name] != current.get(name)
     ]
-    digests = f"{version.digest[:12]}…, but the rebuilt one {rebuilt.digest[:12]}…"
+    digests = f"{version.digest[:12]}…, but the rebuild produced {rebuilt.digest[:12]}…"
     predictions = _prediction_difference(platform, version, rebuilt)
     return DamagedData(
         f"{version.name} has the digest {digests}{predictions}",
-        f"These libraries have changed since: {', '.join(changed)}."
+        f"These libraries have changed since training: {', '.join(changed)}."
         if changed
-        else "No recorded library has changed. Another processor or number of threads can round "
-        "differently. Or Tondo, another library, or code outside the model's folder has changed.",
+        else "No recorded library has changed. A different CPU or thread count can affect "
+        "rounding. Also check for changes to Tondo, other libraries, or code outside the "
+        "model's folder.",
     )
 
 
@@ -262,10 +263,10 @@ def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: P
         stored = load_package(platform.artifacts().path(version.digest), version.digest).samples()
     except (NotFound, DamagedData):
         return ""
-    largest = difference_from_recorded(scores_of(stored), scores_of(rebuilt.samples()))
-    if not math.isfinite(largest):
+    max_difference = difference_from_recorded(scores_of(stored), scores_of(rebuilt.samples()))
+    if not math.isfinite(max_difference):
         return ""
     rows = f"; their predictions of {stored.num_rows} sample rows"
-    if largest <= RECORDED_TOLERANCE:
+    if max_difference <= RECORDED_TOLERANCE:
         return f"{rows} are the same up to rounding"
-    return f"{rows} differ by up to {largest:.2g}"
+    return f"{rows} differ by up to {max_difference:.2g}"

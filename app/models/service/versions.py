@@ -1,4 +1,4 @@
-"""Views of the model registry: versions with their aliases and origin, searches, comparisons."""
+"""Lists, searches, compares, labels and promotes model versions."""
 
 from __future__ import annotations
 
@@ -124,11 +124,11 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Mod
 
 
 def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
-    """The warnings on a version's evaluation page, such as a suspected leak."""
+    """Returns the warnings from a version's evaluation, such as suspected data leakage."""
     if version.evaluation:
         with suppress(NotFound, DamagedData, OSError, ValueError):
-            numbers = orjson.loads(platform.artifacts().path(version.evaluation).read_bytes())
-            return list(numbers.get("remarks", ()))
+            evaluation = orjson.loads(platform.artifacts().path(version.evaluation).read_bytes())
+            return list(evaluation.get("remarks", ()))
     return []
 
 
@@ -158,20 +158,20 @@ def _describe_code(catalog: Catalog, version: ModelVersion, package: Package) ->
     from tondo.training.package.own_code.archive import read_metadata
     from tondo.training.package.runtimes import FILES
 
-    metadata, line = read_metadata(package.path / FILES["python"]), version.lineage
-    run = catalog.find("Run", line.run_id)
-    by = run.status.detail.get("by") if run else line.origin.get("imported_by")
+    metadata, provenance = read_metadata(package.path / FILES["python"]), version.lineage
+    run = catalog.find("Run", provenance.run_id)
+    actor = run.status.detail.get("by") if run else provenance.origin.get("imported_by")
     code: ModelClass = {}
     for name in ("class", "requirements", "why"):
         if metadata.get(name):
             code[name] = metadata[name]
-    return {**code, "registeredBy": by or "unknown"}
+    return {**code, "registeredBy": actor or "unknown"}
 
 
 def write_evaluation_page(
     platform: Platform, version: ModelVersion, out: Path, costs: Costs
 ) -> Path:
-    """Writes the evaluation page to ``out``. Raises NotFound for a version that has none."""
+    """Writes the HTML evaluation report to ``out``. Raises NotFound if no evaluation is stored."""
     from tondo.training.evaluation_page import write_page
 
     if not version.evaluation:
@@ -183,7 +183,7 @@ def write_evaluation_page(
 
 
 def compare(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric]:
-    """The metrics of two versions side by side."""
+    """Returns the metrics of two versions side by side."""
     keys = [(m.name, m.split, m.segment) for version in (left, right) for m in version.metrics]
     rows: list[ComparedModelMetric] = []
     for name, split, segment in dict.fromkeys(keys):
@@ -208,28 +208,28 @@ def move_alias(
         version = find_version(gallery, reference)
         current = registry.aliases_of(gallery.history(version.family)).get(alias)
         check_gates = alias == CHAMPION and not force and current != version.version
-        why, remark = "", ""
+        block_reason, warning = "", ""
         if alias == CHAMPION and current is not None:
-            remark = replacement_warning(version, gallery.get(version.family, current))
+            warning = replacement_warning(version, gallery.get(version.family, current))
         if check_gates:
             with platform.catalog() as catalog:
                 if is_open(catalog, version):
                     what = f"the run of {version.name} has not finished"
                     hint = "Wait for the run to finish, or add --force and --reason."
                     raise Conflict(f"{what}, so its gates are still pending", hint)
-                why = gate_block_reason(catalog, gallery, version)
+                block_reason = gate_block_reason(catalog, gallery, version)
     move: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
     if current == version.version:
         return {**move, "nothingToDo": True}
-    if why:
+    if block_reason:
         raise Conflict(
-            f"{version.name} was held by its gates: {why}",
+            f"{version.name} was held by its gates: {block_reason}",
             "To promote it anyway, add --force and --reason.",
         )
     arguments = {**move, "expect": current, "actor": whoami(), "reason": reason}
     with control(platform, who) as commands:
         alias_move: ModelPromotion = commands.ask("move_alias", arguments)
-    return {**alias_move, "remarks": [remark]} if remark else alias_move
+    return {**alias_move, "remarks": [warning]} if warning else alias_move
 
 
 def label(
@@ -250,7 +250,7 @@ def label(
 
 
 def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
-    """Every move of a family's aliases."""
+    """Converts a family's alias history to result rows."""
     return [
         {
             "at": format_time(move.at),
@@ -265,7 +265,7 @@ def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
 
 
 def aliases_as_of(history: Sequence[AliasMove], moment: int) -> list[AliasAtTime]:
-    """The version of each alias at a time, in UTC µs."""
+    """Returns the version that each alias pointed to at a timestamp (UTC µs)."""
     names = sorted({move.alias for move in history})
     return [
         {"alias": name, "version": number, "at": format_time(moment)}
@@ -308,23 +308,23 @@ def search(
     Results are newest first, or best first by the metric ``sort``. ``after`` is the last
     ``FAMILY:VERSION`` of the previous page.
     """
-    by, last = sort or "created", None
+    sort_key, cursor = sort or "created", None
     if after:
         family, number = registry.read_reference(after)
         if not isinstance(number, int):
             hint = "Pass the last version of the previous page, as FAMILY:VERSION."
             raise BadInput(f"{after!r} is not a valid page cursor", hint)
-        last = family, number
+        cursor = family, number
     parts = map(read_condition, conditions)
     query = registry.Search(
         tuple(
-            registry.Condition(n, sign, parse_time(v) if n in _TIME_FIELDS else v)
-            for n, sign, v in parts
+            registry.Condition(n, operator, parse_time(v) if n in _TIME_FIELDS else v)
+            for n, operator, v in parts
         ),
-        by,
-        descending=by in HIGHER_IS_BETTER | _NEWEST_FIRST,
+        sort_key,
+        descending=sort_key in HIGHER_IS_BETTER | _NEWEST_FIRST,
         limit=limit,
-        after=last,
+        after=cursor,
     )
     with platform.gallery() as gallery:
         versions = gallery.search(query)
@@ -337,7 +337,7 @@ def search(
 def lineage(gallery: Gallery, version: ModelVersion) -> ModelLineage:
     """Returns a version's inputs and the versions derived from it."""
     parents = [f"{version.family}:{number}" for number in version.lineage.parents]
-    made_from: ModelSources = {**_provenance(version.lineage), "parents": parents}
+    sources: ModelSources = {**_provenance(version.lineage), "parents": parents}
     children = gallery.search(registry.having("parent", version.name))
     names = [child.name for child in reversed(children)]
-    return {"version": version.name, "madeFrom": made_from, "parentOf": names}
+    return {"version": version.name, "madeFrom": sources, "parentOf": names}

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 
 _MAX_RUNS = 10_000
-"""The number of recent runs that filters search."""
+"""The maximum number of recent runs to filter and sort."""
 Run = Annotated[
     str,
     typer.Argument(metavar="RUN", help="A run ID, an ID suffix, or the run's model version."),
@@ -38,7 +38,7 @@ Run = Annotated[
 
 @app.command("list")
 def list_runs(
-    model: Annotated[str | None, typer.Argument(help="Only runs of this model family.")] = None,
+    model: Annotated[str | None, typer.Argument(help="Filter by model family.")] = None,
     where: Annotated[
         list[str] | None,
         typer.Option(metavar="CONDITION", help="E.g. 'auc>0.7' or by=robin; may be repeated."),
@@ -67,8 +67,8 @@ def list_runs(
         "SECONDS": lambda row: row["seconds"],
         "BY": lambda row: row["by"],
     }
-    none = "No run matches." if rows else "There are no runs yet. Train a model: tondo train MODEL"
-    show_list(matches[:limit], columns, output, none=none)
+    empty_message = "No matching runs." if rows else "No runs yet. Train a model: tondo train MODEL"
+    show_list(matches[:limit], columns, output, none=empty_message)
 
 
 @app.command()
@@ -81,7 +81,7 @@ def show(run: Run, output: OutputOption = Output.table) -> None:
 @app.command()
 def compare(
     names: Annotated[list[str], typer.Argument(metavar="RUN RUN…", help="Two or more runs.")],
-    equal: Annotated[bool, typer.Option("--equal", help="Also list equal values.")] = False,
+    equal: Annotated[bool, typer.Option("--equal", help="Include equal values.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Compare the parameters, code, data and metrics of runs."""
@@ -89,12 +89,12 @@ def compare(
 
     runs = [current_client().run(name) for name in names]
     data = run_search.compare(runs)
-    show_one(data, output, lambda: _format_comparison(names, data, has_equal=equal))
+    show_one(data, output, lambda: _format_comparison(names, data, show_equal=equal))
 
 
 @app.command()
 def follow(run: Run, output: OutputOption = Output.table) -> None:
-    """Show the progress of a run until it ends.
+    """Show a run's progress until it finishes.
 
     Ctrl-C stops this command without canceling the run.
     """
@@ -106,7 +106,7 @@ def follow(run: Run, output: OutputOption = Output.table) -> None:
 
 @app.command()
 def cancel(run: Run, output: OutputOption = Output.table) -> None:
-    """Cancel a run, so that it registers no version."""
+    """Cancel a training run without registering a version."""
     from tondo.app.catalog.run_status import OPEN
 
     current = current_client().run(run)
@@ -123,11 +123,11 @@ def _format_status(row: RunState) -> str:
     return f"{row['run']}: {row['phase'].lower()}: {row['message']}"
 
 
-def _format_comparison(names: list[str], data: RunComparison, *, has_equal: bool) -> str:
+def _format_comparison(names: list[str], data: RunComparison, *, show_equal: bool) -> str:
     rows = [[row["name"], *map(cell, row["values"])] for row in data["different"]]
-    if has_equal:
+    if show_equal:
         rows += [[name, *[cell(value)] * len(names)] for name, value in data["equal"].items()]
     lines = align_columns([["VALUE", *names], *rows]) if rows else ["no difference"]
-    if data["equal"] and not has_equal:
+    if data["equal"] and not show_equal:
         lines.append(f"{format_count(len(data['equal']), 'value')} equal (--equal lists them)")
     return "\n".join(lines)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 Family = Annotated[str, typer.Argument(help="A model family, e.g. flights.arrival_delay.")]
 Project = Annotated[
-    Path | None, typer.Option("--project", help="The model's project, if it is not applied.")
+    Path | None, typer.Option("--project", help="Project directory. Default: the applied code.")
 ]
 Promote = Annotated[
     bool, typer.Option("--promote", help="Make the new version champion if it passes its gates.")
@@ -31,7 +31,7 @@ Local = Annotated[
     bool | None,
     typer.Option(
         "--local/--job",
-        help="Train in this process, or as a Ray job. By default, that depends on the data.",
+        help="Train in this process, or as a Ray job. The default depends on the data size.",
         show_default=False,
     ),
 ]
@@ -56,7 +56,7 @@ def train(
     project: Project = None,
     promote: Promote = False,
     local: Local = None,
-    run_id: Annotated[str, typer.Option("--run-id", hidden=True, help="An id for the run.")] = "",
+    run_id: Annotated[str, typer.Option("--run-id", hidden=True, help="The run ID.")] = "",
     why: Why = "",
     if_new: Annotated[
         bool,
@@ -66,18 +66,17 @@ def train(
         Step | None, typer.Option("--from", help="Rerun this step and all later steps.")
     ] = None,
     last: Annotated[
-        Step | None, typer.Option("--to", help="Stop after this step, without a new version.")
+        Step | None, typer.Option("--to", help="Stop after this step and skip registration.")
     ] = None,
     sample: Annotated[
         str,
-        typer.Option(help="Train on a sample (1%, or 5000 rows) and register no version."),
+        typer.Option(help="Train on a sample (1%, or 5000 rows) and skip registration."),
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Train a model and register the version.
+    """Train a model and register a new version.
 
-    Steps whose code, data, parameters and environment are the same as before are taken from the
-    cache.
+    A step's cached output is reused if its code, data, parameters and environment are unchanged.
     """
     request = {
         "settings": parse_pairs(settings or (), "--set"),
@@ -106,9 +105,9 @@ def run_training(
     current_client()._warn_of_other_code(model, project)
     if is_local is None:
         is_local = current_client()._is_job_driver()
-        if not is_local and (why := current_client()._why_here(model, request, project)):
+        if not is_local and (reason := current_client()._why_here(model, request, project)):
             is_local = True
-            note(f"training in this process, as {why} (--job trains on the cluster)")
+            note(f"training in this process, as {reason} (--job trains on the cluster)")
     with progress(f"{verb} {model}", in_logs=True) as advance:
         run = current_client()._run_to_end(
             model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_leave
@@ -123,7 +122,7 @@ def _cancel_or_leave(run_id: str) -> None:
     with suppress(KeyboardInterrupt):  # a second Ctrl-C means yes
         is_terminal = sys.stdin.isatty() and sys.stderr.isatty()
         if is_terminal and not is_confirmed(f"\nCancel the run {run_id}?"):
-            note(f"It is still running. Follow it: tondo runs follow {run_id}")
+            note(f"The run continues in the background. Follow it: tondo runs follow {run_id}")
             return
     note("cancelling the run")
     run = current_client().cancel_run(run_id)
@@ -153,5 +152,5 @@ def train_text(done: TrainingResult | FinishedRun) -> str:
 
 def left_out_text(features: Sequence[str]) -> str:
     """Formats the features that a model omits, with the reason."""
-    kinds = "times, maps, and strings that rarely repeat or are always missing"
+    kinds = "timestamps, maps, and high-cardinality or all-null strings"
     return f"{', '.join(features)} ({kinds})"

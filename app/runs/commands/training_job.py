@@ -1,6 +1,7 @@
-"""Trains in a Ray job, whose log looks like the output of ``tondo train``.
+"""Entry point for training in a Ray job. The job log matches the ``tondo train`` output.
 
-``python -m tondo.app.runs.commands.training_job FOLDER`` reads the request in the folder of a run.
+Usage: ``python -m tondo.app.runs.commands.training_job FOLDER``, where FOLDER contains the saved
+run request.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from tondo.app.terminal.progress import progress
 
 
 def main(folder: Path) -> int:
-    """Trains as requested. Returns 0 if it succeeds."""
+    """Runs the training request saved in ``folder`` and returns the exit code."""
     request = load_run_request(folder)
     title = f"{'tune' if request.search else 'train'} {request.family}"
     try:

@@ -52,16 +52,16 @@ def tune(
             "Default: the model's ranges.",
         ),
     ] = None,
-    trials: Annotated[int, typer.Option(min=1, help="How many trials to run.")] = 50,
+    trials: Annotated[int, typer.Option(min=1, help="Number of trials.")] = 50,
     search: Annotated[
         Method, typer.Option(help="Tree-structured Parzen estimator, random, or population based.")
     ] = Method.tpe,
     asha: Annotated[bool, typer.Option("--asha", help="Stop unpromising trials early.")] = False,
     max_time: Annotated[
-        str | None, typer.Option(metavar="DURATION", help="Stop after this time, e.g. 2h.")
+        str | None, typer.Option(metavar="DURATION", help="Time limit, e.g. 2h.")
     ] = None,
     max_cost: Annotated[
-        float | None, typer.Option(min=0, help="Stop at this cost, by the prices in the settings.")
+        float | None, typer.Option(min=0, help="Cost limit, based on the configured prices.")
     ] = None,
     resume: Annotated[
         bool,
@@ -99,7 +99,7 @@ def tune_text(search: TuningSummary) -> str:
     """Formats the best trials and a summary of the search."""
     rows = [trial for trial in search["trials"] if trial["state"] == "done"]
     names = list(dict.fromkeys(name for row in rows for name in row["parameters"]))
-    head = ["TRIAL", search["metric"].upper(), "NOISE", "ROUNDS", "SECONDS", *names]
+    header = ["TRIAL", search["metric"].upper(), "NOISE", "ROUNDS", "SECONDS", *names]
     cells = [
         [
             str(row["trial"]),
@@ -110,7 +110,7 @@ def tune_text(search: TuningSummary) -> str:
         for row in rows[:_MAX_TRIALS_SHOWN]
     ]
     return "\n".join(
-        [*align_columns([head, *cells]), "", *_summary_lines(search), _verdict(search), ""]
+        [*align_columns([header, *cells]), "", *_summary_lines(search), _verdict(search), ""]
     )
 
 
@@ -127,8 +127,8 @@ def _summary_lines(search: TuningSummary) -> list[str]:
 
 def _verdict(search: TuningSummary) -> str:
     best = f"trial {search['best']} is the best"
-    alike = [str(number) for number in search["alike"]]
-    return f"{best}; not distinguishable from it: {', '.join(alike)}" if alike else best
+    tied_trials = [str(number) for number in search["alike"]]
+    return f"{best}; statistically tied with: {', '.join(tied_trials)}" if tied_trials else best
 
 
 def _format_value(value: Any) -> str:

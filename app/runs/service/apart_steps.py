@@ -49,7 +49,7 @@ _RETRIES = 3
 class IsolatedStepRunner:
     """Runs steps of the model in ``file`` in a separate process.
 
-    ``connected`` returns Ray, connected to the cluster; without it, steps run on this machine.
+    ``connected`` connects to the cluster and returns the Ray module. If None, steps run locally.
     """
 
     home: Path
@@ -69,27 +69,27 @@ class IsolatedStepRunner:
         request: dict[str, Any] = {"home": str(self.home), "file": str(self.file)}
         request |= {"run": context.run_id, "step": step, "inputs": len(inputs)}
         (folder / _REQUEST).write_bytes(orjson.dumps(request))
-        status, limit = self._run(needed, folder, f"{step}:{context.run_id}")
+        status, exceeded_limit = self._run(needed, folder, f"{step}:{context.run_id}")
         if (folder / _WORKERS).exists():
             count(ComputeTime(**orjson.loads((folder / _WORKERS).read_bytes())))
-        if limit:
+        if exceeded_limit:
             hint = f"Raise the limit in step_resources, or reduce the work in {step}."
-            raise TrainingError(f"the step {step} {limit}", hint)
+            raise TrainingError(f"the step {step} {exceeded_limit}", hint)
         if status and (folder / _ERROR).exists():
             failure = ChildFailure.decode((folder / _ERROR).read_bytes())
-            kind = Unavailable if failure.is_transient else TrainingError
-            raise kind(failure.what, failure.hint)
+            error_type = Unavailable if failure.is_transient else TrainingError
+            raise error_type(failure.what, failure.hint)
         if status:
-            raise TrainingError(f"the process of the step {step} died", f"Read {folder / 'log'}")
+            raise TrainingError(f"the process running step {step} died", f"Read {folder / 'log'}")
         output = values.get("output", context.folder / "package")
         shutil.rmtree(folder)
         return output.value if output else None
 
     def _run(self, resources: Resources, folder: Path, name: str) -> tuple[int, str]:
-        identity = [f"{name}={value}" for name, value in inherited_variables().items()]
+        env_vars = [f"{name}={value}" for name, value in inherited_variables().items()]
         command = [
             "env",
-            *identity,
+            *env_vars,
             sys.executable,
             "-m",
             "tondo.app.runs.service.apart_steps",
@@ -101,13 +101,13 @@ class IsolatedStepRunner:
         ray = self.connected()
         options = pin_to_home(Home(self.home), task_options(resources))
         task = ray.remote(with_compute_time(run_limited, resources.gpus))
-        running = task.options(name=name, max_retries=_RETRIES, **options).remote(command, *limits)
+        task_ref = task.options(name=name, max_retries=_RETRIES, **options).remote(command, *limits)
         try:
-            (status, limit), time = ray.get(running)
-            count(time)
+            (status, limit), compute_time = ray.get(task_ref)
+            count(compute_time)
             return status, limit
         except BaseException:
-            ray.cancel(running)
+            ray.cancel(task_ref)
             raise
 
 

@@ -1,4 +1,4 @@
-"""Rejects runs that no cluster node can fit, so they do not wait forever."""
+"""Rejects unschedulable runs, which would otherwise wait for resources forever."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Node:
     labels: Mapping[str, str] = field(default_factory=dict)
 
     def holds(self, needed: Resources) -> bool:
-        """Whether a worker with these resources fits on the node when it is idle."""
+        """Returns whether the node's total capacity satisfies a resource request."""
         amounts = {"CPU": needed.cpus, "GPU": needed.gpus, "memory": needed.memory}
         amounts |= {f"{_GPU_TYPE}{needed.gpu_type}": 0.001} if needed.gpu_type else {}
         is_spot = self.labels.get(SPOT) == "true"
@@ -42,30 +42,34 @@ class Node:
 
 
 def check_fit(model: CanvasModel, nodes: Sequence[Node]) -> None:
-    """Raises BadInput, listing the nodes' resources, if a step fits on no node."""
-    needs = {"train": model.resources, **model.step_resources}
-    for step, needed in needs.items():
-        if not any(node.holds(needed) for node in nodes):
-            kinds = "; ".join(sorted({node.text() for node in nodes}))
+    """Raises BadInput if a step requests more resources than any node provides."""
+    requirements = {"train": model.resources, **model.step_resources}
+    for step, resources in requirements.items():
+        if not any(node.holds(resources) for node in nodes):
+            capacities = "; ".join(sorted({node.text() for node in nodes}))
             raise BadInput(
-                f"{model.family}: the step {step} requires {_format_resources(needed)}, "
+                f"{model.family}: the step {step} requires {_format_resources(resources)}, "
                 "which no node has",
-                f"The cluster's nodes have: {kinds}. Request less, or train with --local.",
+                f"The cluster's nodes have: {capacities}. Request fewer resources, or use --local.",
             )
 
 
 def live_nodes(ray: Any) -> list[Node]:
-    """The live nodes of the cluster that Ray is connected to."""
+    """Returns the live nodes of the connected Ray cluster."""
     return [
         Node(node["Resources"], node.get("Labels") or {}) for node in ray.nodes() if node["Alive"]
     ]
 
 
-def _format_resources(needed: Resources) -> str:
-    parts = [f"{needed.cpus} CPU{'' if needed.cpus == 1 else 's'}"]
-    if needed.gpus:
-        kind = f" ({needed.gpu_type})" if needed.gpu_type else ""
-        parts.append(f"{needed.gpus:g} GPU{'' if needed.gpus == 1 else 's'}{kind}")
-    parts += [f"{needed.memory / 1e9:.3g} GB"] if needed.memory else []
-    parts += ["a spot node" if needed.spot else "no spot node"] if needed.spot is not None else []
+def _format_resources(resources: Resources) -> str:
+    parts = [f"{resources.cpus} CPU{'' if resources.cpus == 1 else 's'}"]
+    if resources.gpus:
+        kind = f" ({resources.gpu_type})" if resources.gpu_type else ""
+        parts.append(f"{resources.gpus:g} GPU{'' if resources.gpus == 1 else 's'}{kind}")
+    parts += [f"{resources.memory / 1e9:.3g} GB"] if resources.memory else []
+    parts += (
+        ["a spot node" if resources.spot else "a non-spot node"]
+        if resources.spot is not None
+        else []
+    )
     return ", ".join(parts)

@@ -34,7 +34,7 @@ class Usage:
     _total: ComputeTime
 
     def total(self) -> ComputeTime:
-        """The time used until now."""
+        """Returns the compute time used so far."""
         _process.distribute()
         return self._total
 
@@ -49,10 +49,10 @@ class _ProcessMeter:
     def distribute(self) -> None:
         with self._lock:
             total = self._meter.elapsed()
-            new, self._distributed = total - self._distributed, total
+            delta, self._distributed = total - self._distributed, total
             count = len(self._running)
             for usage in self._running:
-                usage._total += ComputeTime(new.cpu / count, new.gpu / count)
+                usage._total += ComputeTime(delta.cpu / count, delta.gpu / count)
 
     @contextmanager
     def charging(self, usage: Usage) -> Iterator[None]:
@@ -79,11 +79,11 @@ def track_usage(file: Path) -> Iterator[Usage]:
         with suppress(OSError):  # the training itself reports a full disk
             write_json_atomically(file, usage.total())
 
-    def keep_saving() -> None:
+    def save_periodically() -> None:
         while not stop.wait(_SAVE_EVERY_S):
             save()
 
-    saver = threading.Thread(target=keep_saving, name="tondo:usage", daemon=True)
+    saver = threading.Thread(target=save_periodically, name="tondo:usage", daemon=True)
     with _process.charging(usage):
         saver.start()
         try:
@@ -95,7 +95,7 @@ def track_usage(file: Path) -> Iterator[Usage]:
 
 
 def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
-    """A new usage file for work that trains without a run, such as a rebuild."""
+    """Returns a new usage file path for training outside a run, such as a rebuild."""
     folder, now = home.training / _UNRECORDED, clock.now()
     folder.mkdir(parents=True, exist_ok=True)
     for started_at, _, file in _unrecorded_files(home):
@@ -105,7 +105,7 @@ def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
 
 
 def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
-    """Yields the family and compute time of training outside runs ``since`` (UTC µs)."""
+    """Yields (family, compute time) for training outside a run, from ``since`` (UTC µs) on."""
     for started_at, family, file in _unrecorded_files(home):
         if started_at >= since and (time := saved_usage(file)) is not None:
             yield family, time
@@ -118,7 +118,7 @@ def _unrecorded_files(home: Home) -> Iterator[tuple[int, str, Path]]:
 
 
 def saved_usage(file: Path) -> ComputeTime | None:
-    """The compute time that was last saved in a file, if any."""
+    """Reads the compute time from a usage file. Returns None if it is missing or invalid."""
     try:
         return ComputeTime(**orjson.loads(file.read_bytes()))
     except (FileNotFoundError, NotADirectoryError, ValueError):

@@ -23,7 +23,10 @@ from tondo.training.spine import spine_table
 def model_constant_remarks(
     model: CanvasModel, plan: ServicePlan, lake: Lake, folder: Path
 ) -> list[str]:
-    """Checks a model's features, columns, labels and filter; ``folder`` is its training set."""
+    """Returns warnings about constants that match no rows.
+
+    Checks the model's features, columns, labels and filter. ``folder`` contains the training set.
+    """
     training_set = load_training_set(folder)
     check = ConstantCheck(lake, training_set.snapshots)
     outputs = check.add_plan(plan, training_set.path)

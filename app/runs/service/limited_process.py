@@ -36,9 +36,9 @@ def run_limited(
                 with suppress(subprocess.TimeoutExpired):
                     return process.wait(_WATCH_SECONDS), ""
                 if time_limit and time.monotonic() - started > time_limit / SECOND:
-                    return 1, f"took longer than its limit of {duration(time_limit)}"
+                    return 1, f"exceeded its time limit of {duration(time_limit)}"
                 if memory and tree_resident_bytes(psutil.Process(process.pid)) > memory:
-                    return 1, f"used more memory than its limit of {memory / 1e9:g} GB"
+                    return 1, f"exceeded its memory limit of {memory / 1e9:g} GB"
         finally:
             if process.poll() is None:
                 kill_tree(psutil.Process(process.pid))

@@ -20,7 +20,11 @@ from tondo.training.canvas import CanvasModel
 
 
 def model_file(platform: Platform, family: str, project: Path | None = None) -> Path:
-    """The path of the model's code: in the given project, an applied one, or the current folder."""
+    """Returns the path of the file that defines a model family.
+
+    Searches ``project`` if given. Otherwise searches the applied projects, the current directory
+    and the latest upload. Raises NotFound.
+    """
     if project is not None:
         return _find(platform, family, [project.resolve()])
     with platform.catalog() as catalog:
@@ -33,8 +37,8 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     try:
         return _find(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
-        if (sent := latest_uploaded_project(platform, family)) is not None:
-            return _find(platform, family, [sent])
+        if (uploaded := latest_uploaded_project(platform, family)) is not None:
+            return _find(platform, family, [uploaded])
         if origin is None or origin.exists():
             raise error from None
         what = f"the file of the model {family!r} no longer exists: {origin}"
@@ -67,26 +71,26 @@ def project_upload_dir(home: Home, run_id: str) -> Path:
 
 
 def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
-    """The file of a family, which may have a shorter name in its own project."""
+    """Finds a family's model file, also trying the name without its project prefix."""
     with user_errors(*folders):
         try:
             return find_model(family, folders)
         except NotFound:
-            short, names = family.partition(".")[2], platform.names("ModelFamily")
-            for folder in folders if short else ():
-                if names.own(project_here(folder), "ModelFamily", short) == family:
-                    return find_model(short, [folder])
+            short_name, names = family.partition(".")[2], platform.names("ModelFamily")
+            for folder in folders if short_name else ():
+                if names.own(project_here(folder), "ModelFamily", short_name) == family:
+                    return find_model(short_name, [folder])
             raise
 
 
 def _projects(catalog: Catalog, project: str) -> list[Path]:
-    """Returns the folders to search. Searching runs code, so it avoids other projects."""
-    here = Path.cwd()
+    """Returns the folders to search. Other projects are excluded, because searching runs code."""
+    cwd = Path.cwd()
     projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
     applied = [Path(each.origin) for each in projects if each.origin]
-    nearby = sorted(path.parent for path in here.glob(f"examples/*/{DEFINITIONS_FILE}"))
+    examples = sorted(path.parent for path in cwd.glob(f"examples/*/{DEFINITIONS_FILE}"))
     # In a Ray job, the current folder is the uploaded code, which is the code to run.
-    return [here, *nearby, *applied] if in_ray_job() else [*applied, here, *nearby]
+    return [cwd, *examples, *applied] if in_ray_job() else [*applied, cwd, *examples]
 
 
 def load_project_model(platform: Platform, file: Path) -> CanvasModel:
@@ -111,5 +115,5 @@ def load_project_model(platform: Platform, file: Path) -> CanvasModel:
 
 
 def project_of(file: Path) -> Path:
-    """The project folder that a model's file belongs to."""
+    """Returns the project directory that contains a model file."""
     return file.parents[2]

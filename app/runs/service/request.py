@@ -84,7 +84,7 @@ class RunRequest:
 
     @property
     def is_trial(self) -> bool:
-        """Whether the run registers no version."""
+        """Whether this is a partial or sampled run, which does not register a version."""
         return bool(self.last or self.sample)
 
     def spec(self, job: str) -> dict[str, Any]:
@@ -94,19 +94,19 @@ class RunRequest:
 
 
 def job_of(run_id: str) -> str:
-    """The id of a run's Ray job."""
+    """Returns the Ray job ID for a run."""
     return f"train-{run_id}"
 
 
 def family_of(run_id: str) -> str:
-    """The model family that a run trains."""
+    """Extracts the model family from a generated run ID."""
     return run_id.rsplit("-", 3)[0]
 
 
 def new_run_id(family: str) -> str:
-    """A readable, unique id for a run."""
-    moment = datetime.now(UTC).strftime("%Y%m%d-%H%M%S")
-    return f"{family}-{moment}-{secrets.token_hex(4)}"
+    """Generates a unique run ID in the form ``FAMILY-DATE-TIME-RANDOM``."""
+    timestamp = datetime.now(UTC).strftime("%Y%m%d-%H%M%S")
+    return f"{family}-{timestamp}-{secrets.token_hex(4)}"
 
 
 def save_run_request(folder: Path, request: RunRequest) -> None:

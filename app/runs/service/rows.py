@@ -38,9 +38,10 @@ from tondo.training.spine import LABEL, read_spine, spine_columns, spine_table
 
 @dataclass(frozen=True, slots=True)
 class RowSource:
-    """Joins a model's rows into its run's ``folder``, on the cluster if there is one.
+    """Builds a run's training frames, using the cluster if one is available.
 
-    ``file`` is the model's code. With a ``sample``, only a part of the rows is joined.
+    ``file`` is the model file and ``folder`` is the run directory. If ``sample`` is set, the spine
+    is sampled before the join.
     """
 
     platform: Platform
@@ -52,7 +53,7 @@ class RowSource:
     sample: str = ""
 
     def plans(self) -> dict[str, ServicePlan]:
-        """The compiled services of the model and its baselines, by name."""
+        """Returns the service plans for the model and its baselines, by service name."""
         library = self.platform.library()
         if all(service.name != self.model.service for service in library.services()):
             library = preview_library(self.platform, project_of(self.file))  # it is not applied
@@ -62,19 +63,22 @@ class RowSource:
         self, plans: Mapping[str, ServicePlan], champion: Package | None, gallery: Gallery
     ) -> dict[str, TrainingFrame]:
         """Returns the joined rows by service, including the champion's input columns."""
-        needed = list(plans.values())
+        required_plans = list(plans.values())
         if champion is not None:
             names = {*champion.plan.key_columns, *champion.plan.request_columns}
             if names <= set(spine_table(self.model, self.platform.lake()).names()):
-                needed.append(champion.plan)
+                required_plans.append(champion.plan)
         if self.model.spine.served:
-            return self._served_frames(plans, needed, gallery)
-        return self._join_frames(plans, needed)
+            return self._served_frames(plans, required_plans, gallery)
+        return self._join_frames(plans, required_plans)
 
     def _served_frames(
-        self, plans: Mapping[str, ServicePlan], needed: Sequence[ServicePlan], gallery: Gallery
+        self,
+        plans: Mapping[str, ServicePlan],
+        required_plans: Sequence[ServicePlan],
+        gallery: Gallery,
     ) -> dict[str, TrainingFrame]:
-        """The served features of the model's own service; baselines only use its columns."""
+        """Builds the training frame from the prediction log. Baselines share this frame."""
         if self.sample:
             raise BadInput(
                 f"{self.model.family} trains on served features, which are not joined",
@@ -84,19 +88,19 @@ class RowSource:
         plan = plans[self.model.service]
         versions = compatible_versions(self.platform, gallery, plan)
         lake = self.platform.lake()
-        record_origin(self.folder, self._origin(spine_columns(self.model, [plan, *needed])))
+        record_origin(self.folder, self._origin(spine_columns(self.model, [plan, *required_plans])))
         sources = self.platform.library().sources()
-        frame = served_frame(self.model, plan, lake, versions, self.folder, needed, sources)
+        frame = served_frame(self.model, plan, lake, versions, self.folder, required_plans, sources)
         check_rows(self.model, read_frame(self.model, frame))
         return {plan.name: frame}
 
     def _join_frames(
-        self, plans: Mapping[str, ServicePlan], needed: Sequence[ServicePlan]
+        self, plans: Mapping[str, ServicePlan], required_plans: Sequence[ServicePlan]
     ) -> dict[str, TrainingFrame]:
         """Joins the widest service first; services with a subset of its columns need no join."""
         lake = self.platform.lake()
         rows, sources = spine_table(self.model, lake), self.platform.library().sources()
-        spine = read_spine(self.model, rows, rows.latest(), needed, sources)
+        spine = read_spine(self.model, rows, rows.latest(), required_plans, sources)
         check_rows(self.model, spine)
         spine = rows_of_split(self.model, spine)
         if self.sample:
@@ -109,7 +113,7 @@ class RowSource:
         return frames
 
     def _frame(self, plan: ServicePlan, spine: pa.Table) -> TrainingFrame:
-        rows = build_training_set(
+        training_set = build_training_set(
             plan,
             self.platform.lake(),
             spine,
@@ -119,22 +123,26 @@ class RowSource:
             join=self._join(),
             clock=self.platform.clock,
         )
-        record_origin(Path(rows.folder), self._origin(spine.column_names))
-        record = {"id": rows.id, "snapshots": dict(rows.snapshots), "digest": rows.digest}
-        return TrainingFrame(plan, (rows.path,), record)
+        record_origin(Path(training_set.folder), self._origin(spine.column_names))
+        record = {
+            "id": training_set.id,
+            "snapshots": dict(training_set.snapshots),
+            "digest": training_set.digest,
+        }
+        return TrainingFrame(plan, (training_set.path,), record)
 
     def _origin(self, names: Iterable[str]) -> Origin:
-        """The origin of a spine with these columns. A label can be a key, such as an item's."""
+        """Returns the spine's column lineage. The label is included, since it may be a key."""
         spine, columns = self.model.spine, {name: name for name in names if name != LABEL}
         if isinstance(label := spine.labels().get(""), Col):
             columns[LABEL] = label.name
         return Origin(spine.place, columns, self.model.family)
 
     def champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.Join:
-        """Joins a champion's own features with rows of these frames.
+        """Returns a function that joins the champion's features at the frames' snapshots.
 
-        This keeps the comparison fair if the features were redefined. Tables that the frames do
-        not read are joined in their latest snapshot.
+        This keeps the comparison fair if features were redefined. Tables that the frames do not use
+        are read at their latest snapshot.
         """
         lake, spine = self.platform.lake(), self.model.spine
         time = SERVED_AT if spine.served else spine.time

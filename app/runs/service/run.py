@@ -97,7 +97,7 @@ _RECORDED_FIELDS: Final = (
 
 
 class ProgressText:
-    """Turns reports into text: ``train: auc 0.7123, 84,000 rows/s``.
+    """Formats progress updates, such as ``train: auc 0.7123, 84,000 rows/s``.
 
     The rate is measured from the step's first update, as workers take a while to start.
     ``clock`` returns seconds.
@@ -127,7 +127,7 @@ class ProgressText:
 class Run:
     """A training run and its dependencies. ``recorded_inputs`` skips the feature join.
 
-    ``code`` is the state of the model's code when it was read.
+    ``code`` is the digest and Git state of the model's code at load time.
     """
 
     platform: Platform
@@ -158,19 +158,21 @@ class Run:
                 with user_errors(import_folders(self.file)[1]):
                     result = self._result()
                 detail = {name: result[name] for name in _RECORDED_FIELDS if name in result}
-                is_same = bool(result.get("nothingToDo"))
-                is_new = bool(result["version"]) and not is_same
-                why = f"version {result['version']}: {result['why']}" if is_new else result["why"]
+                is_unchanged = bool(result.get("nothingToDo"))
+                is_new = bool(result["version"]) and not is_unchanged
+                message = (
+                    f"version {result['version']}: {result['why']}" if is_new else result["why"]
+                )
                 write_result(self.folder, result)  # before the status, which clients poll
-                self._record(UNCHANGED if is_same else SUCCEEDED, why, usage, **detail)
+                self._record(UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail)
         except BaseException as error:
             interrupted = run_folder.interruption(self.folder, error)
             if interrupted is None:
                 what = write_error(self.folder, error).what
                 self._record_end(FAILED, what, usage, **failure_detail(error))
                 raise
-            by = run_folder.settle(self.folder, whoami())
-            self._record_end(CANCELLED, f"cancelled by {by}", usage)
+            canceled_by = run_folder.settle(self.folder, whoami())
+            self._record_end(CANCELLED, f"cancelled by {canceled_by}", usage)
             raise interrupted from None
         return result
 
@@ -224,43 +226,51 @@ class Run:
                 self.cluster,
             )
         digest = run_result.inputs_digest(model, inputs)
-        if self.request.if_new and (same := run_result.version_with_inputs(self.platform, digest)):
-            return run_result.unchanged_result(model.family, same, self.request.run_id)
+        if self.request.if_new and (
+            existing := run_result.version_with_inputs(self.platform, digest)
+        ):
+            return run_result.unchanged_result(model.family, existing, self.request.run_id)
         data_remarks = self._data_remarks(inputs)
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
-        replaced = aliases_of(gallery.history(model.family)).get(CHAMPION)
+        previous_champion = aliases_of(gallery.history(model.family)).get(CHAMPION)
         promoted = self._promote_if_requested(result, gallery)
         # Another version may have become champion while this one was trained.
-        if promoted and replaced is not None and replaced not in inputs.parents:
-            warning = replacement_warning(result.version, gallery.get(model.family, replaced))
+        if promoted and previous_champion is not None and previous_champion not in inputs.parents:
+            warning = replacement_warning(
+                result.version, gallery.get(model.family, previous_champion)
+            )
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
-        offline = unmaterialized_views(self.platform.online(), inputs.plans[self.model.service])
-        return run_result.registered_result(result, self.request.run_id, promoted, offline, digest)
+        to_materialize = unmaterialized_views(
+            self.platform.online(), inputs.plans[self.model.service]
+        )
+        return run_result.registered_result(
+            result, self.request.run_id, promoted, to_materialize, digest
+        )
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
-        """Remarks on the joined features, and on the stored rows behind them."""
+        """Returns data quality warnings for the joined features and their source tables."""
         if self.model.spine.served or self.recorded_inputs is not None:
             return []
         frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
         joined, snapshots = load_training_set(folder), frame.record["snapshots"]
-        learned = None if self.request.is_trial else inputs.champion_learned
-        earlier = learned.training_set if learned else None
+        seen_rows = None if self.request.is_trial else inputs.champion_learned
+        champion_set = seen_rows.training_set if seen_rows else None
         return [
             *bad_value_remarks(plan, read_bad_values(folder), joined.rows),
             *expired_join_remarks(self.platform, plan, joined.spine, joined.time_column, snapshots),
             *model_constant_remarks(self.model, plan, lake, folder),
             *stored_remarks((each.view for each in plan.views), lake, snapshots),
             *self._spine_remarks(plan),
-            *(narrowed_row_remarks(Path(earlier.folder), folder) if earlier else ()),
+            *(narrowed_row_remarks(Path(champion_set.folder), folder) if champion_set else ()),
         ]
 
     def _spine_remarks(self, plan: ServicePlan) -> Iterator[str]:
-        """Remarks on labels, keys and request fields that a part of the spine's history lacks."""
+        """Returns warnings for spine columns that are missing for part of the time range."""
         table, columns = self.model.spine.table, spine_columns(self.model, [plan])
         if isinstance(table, str) or table.at is None:
             return missing_spine_history(self.model.spine.place, columns, self.platform.lake())
@@ -290,21 +300,21 @@ class Run:
         )
 
     def _inputs(self, gallery: Gallery) -> RunInputs:
-        rows, champion, learned = self._rows, None, None
+        rows, champion, seen_rows = self._rows, None, None
         max_loss = self.platform.settings.training.max_loss
         version: ModelVersion | None = None
-        recorded: dict[str, float | None] = {}
+        champion_metrics: dict[str, float | None] = {}
         with suppress(NotFound), self.platform.catalog() as catalog:
             version = production_version(catalog, gallery, self.model.family)
         if version is not None:
             champion = load_package(self.platform.artifacts().path(version.digest), version.digest)
-            learned = load_seen_rows(version, self.platform.home.training_sets)
-            recorded = {name: version.metric(name) for name in ("auc", self.model.metric)}
+            seen_rows = load_seen_rows(version, self.platform.home.training_sets)
+            champion_metrics = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
             join = rows.champion_join(inputs.frames.values())
-            inputs = replace(inputs, champion=champion, champion_learned=learned, join=join)
-            inputs = replace(inputs, most_lost=max_loss, champion_recorded=recorded)
+            inputs = replace(inputs, champion=champion, champion_learned=seen_rows, join=join)
+            inputs = replace(inputs, most_lost=max_loss, champion_recorded=champion_metrics)
             return self._with_label(inputs, version)
         plans = rows.plans()
         frames = rows.frames(plans, champion, gallery)
@@ -319,14 +329,14 @@ class Run:
             parents=() if number is None else (number,),
             caching=self._caching(),
             join=rows.champion_join(frames.values()),
-            champion_learned=learned,
+            champion_learned=seen_rows,
             most_lost=max_loss,
-            champion_recorded=recorded,
+            champion_recorded=champion_metrics,
         )
         return self._with_label(inputs, version)
 
     def _with_label(self, inputs: RunInputs, champion: ModelVersion | None) -> RunInputs:
-        """Adds the label's definition, and how it differs from the champion's."""
+        """Adds the label definition, and any change from the champion's label, to the inputs."""
         definition = ", ".join(
             f"{name}={format_feature(label)}" if name else format_feature(label)
             for name, label in self.model.spine.labels().items()
@@ -355,9 +365,9 @@ class Run:
         family, number = result.version.family, result.version.version
         current = aliases_of(gallery.history(family)).get(CHAMPION)
         if current != number:
-            why = f"{result.decision.why}; requested by {self.request.by or whoami()}"
+            reason = f"{result.decision.why}; requested by {self.request.by or whoami()}"
             actor = f"run {self.request.run_id}"
-            gallery.move_alias(family, CHAMPION, number, current, actor=actor, reason=why)
+            gallery.move_alias(family, CHAMPION, number, current, actor=actor, reason=reason)
         return True
 
     def _report(self, progress: Progress) -> None:

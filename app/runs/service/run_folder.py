@@ -86,8 +86,8 @@ def commit(folder: Path) -> None:
     """
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
-    if by := settle(folder):
-        raise _cancellation_error(folder, by)
+    if user := settle(folder):
+        raise _cancellation_error(folder, user)
 
 
 @contextmanager
@@ -103,11 +103,11 @@ def cancellable(folder: Path) -> Iterator[None]:
     stop = threading.Event()
 
     def interrupt(number: int, frame: Any) -> None:
-        # Ray Train has a handler of its own for Ctrl-C, which stops its workers.
-        ctrl_c = signal.getsignal(signal.SIGINT)
-        if callable(ctrl_c) and ctrl_c is not handlers[signal.SIGINT]:
+        # Ray Train installs its own SIGINT handler, which stops its workers.
+        sigint_handler = signal.getsignal(signal.SIGINT)
+        if callable(sigint_handler) and sigint_handler is not handlers[signal.SIGINT]:
             with suppress(SystemExit):
-                ctrl_c(number, frame)
+                sigint_handler(number, frame)
         raise _cancellation_error(folder, cancelled_by(folder))
 
     signal.signal(signal.SIGUSR1, interrupt)
@@ -123,17 +123,17 @@ def cancellable(folder: Path) -> Iterator[None]:
 
 
 def interruption(folder: Path, error: BaseException) -> BaseException | None:
-    """The interruption that an error came from: Cancelled or KeyboardInterrupt, if any."""
-    if by := cancelled_by(folder):
-        return _cancellation_error(folder, by)
+    """Returns Cancelled or KeyboardInterrupt if an interruption caused the error, or else None."""
+    if user := cancelled_by(folder):
+        return _cancellation_error(folder, user)
     return KeyboardInterrupt() if is_interrupt(error) else None
 
 
 def is_interrupt(error: BaseException) -> bool:
-    """Whether an error came from Ctrl-C or another signal.
+    """Returns whether an error was caused by Ctrl-C or another signal.
 
-    One that arrives in compiled code may come out as another error, and Ray's signal handlers raise
-    SystemExit. Any other call of ``sys.exit`` is a failure.
+    Native code may wrap the interrupt in another exception, and Ray's signal handlers raise
+    SystemExit. Any other ``sys.exit`` call counts as a failure.
     """
     cause: BaseException | None = error
     while cause is not None:
@@ -148,7 +148,7 @@ def is_interrupt(error: BaseException) -> bool:
 
 
 def _watch(folder: Path, stop: threading.Event) -> None:
-    """Interrupts the main thread once, also while it waits for something outside Python."""
+    """Polls for cancellation, then signals the main thread, which interrupts blocking calls."""
     main = threading.main_thread().ident
     while not stop.wait(_POLL_SECONDS):
         if main is not None and cancelled_by(folder):
@@ -156,5 +156,5 @@ def _watch(folder: Path, stop: threading.Event) -> None:
             return
 
 
-def _cancellation_error(folder: Path, by: str) -> Cancelled:
-    return Cancelled(f"the run {folder.name} was cancelled by {by}; it registered no version")
+def _cancellation_error(folder: Path, user: str) -> Cancelled:
+    return Cancelled(f"the run {folder.name} was cancelled by {user}; no version was registered")

@@ -9,10 +9,10 @@ from tondo.app.operations.project_lookup import projects_by_family, resource_pro
 
 
 def allocate_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
-    """Returns a new run's ID, or "" if none was requested. Raises Conflict if it is in use.
+    """Returns the ID for a new run, or "" if none was requested. Raises Conflict if it is taken.
 
-    An id gets the family as a prefix if another project has it, or if it looks like an id of
-    another project's model: schedules and rules find their runs by the start of the id.
+    The ID is prefixed with the family if another project already uses it, or if it starts with
+    another project's family name. Schedules and rules look up their runs by ID prefix.
     """
     if not requested:
         return ""
@@ -24,5 +24,5 @@ def allocate_run_id(platform: Platform, who: Identity, family: str, requested: s
         is_foreign = not all(who.may(Role.DEVELOPER, project) for project in projects)
         run_id = f"{family}-{requested}" if is_foreign else requested
         if catalog.find("Run", run_id) is not None:
-            raise Conflict(f"run {run_id} already exists", "Choose another id.")
+            raise Conflict(f"run {run_id} already exists", "Choose a different run ID.")
     return run_id

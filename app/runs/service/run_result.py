@@ -21,7 +21,7 @@ from tondo.training.stepping import Stepper
 def registered_result(
     result: RunResult, run_id: str, promoted: bool, to_materialize: list[str], inputs: str
 ) -> TrainingResult:
-    """The result of a run that registered a version; ``inputs`` is its ``inputs_digest``."""
+    """Builds the result of a run that registered a version. ``inputs`` is the inputs digest."""
     model, decision = result.version, result.decision
     held: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
     return {
@@ -58,7 +58,9 @@ def registered_result(
 
 def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
     """Builds the result of a partial or sampled run, with metrics if ``evaluate`` ran."""
-    why = f"tried on a sample of {sample}" if sample else f"stopped after {stepper.done[-1].name}"
+    reason = (
+        f"trained on a sample of {sample}" if sample else f"stopped after {stepper.done[-1].name}"
+    )
     evaluation = stepper.outputs.get("evaluate")
     metrics = {} if evaluation is None else evaluation.value.numbers()
     fitted = stepper.outputs.get("train")
@@ -73,7 +75,7 @@ def partial_result(model: CanvasModel, stepper: Stepper, sample: str) -> Trainin
         "baselines": {},
         "champion": None,
         "promotable": False,
-        "why": why,
+        "why": reason,
         "promoted": False,
         "leftOut": [],
         "trainingSeconds": 0.0 if fitted is None else fitted.value.seconds,
@@ -114,12 +116,12 @@ def version_with_inputs(platform: Platform, digest: str) -> int | None:
 
 def unchanged_result(family: str, version: int, run_id: str) -> TrainingResult:
     """Builds the result of a run that was skipped because its inputs are unchanged."""
-    why = f"nothing new: version {version} has the same data, code and parameters"
+    reason = f"nothing new: version {version} has the same data, code and parameters"
     return {
         "run": run_id,
         "family": family,
         "version": version,
-        "why": why,
+        "why": reason,
         "nothingToDo": True,
         "toMaterialize": [],
     }

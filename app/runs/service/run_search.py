@@ -33,7 +33,7 @@ _COMPARED_FIELDS = (
 def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedRun]:
     """Returns the runs that match all conditions, such as ``auc>0.7`` or ``by=robin``.
 
-    A run without the value does not match. Raises BadInput for a name that no run has.
+    Runs that lack the field do not match. Raises BadInput for an unknown field.
     """
     selected = list(runs)
     for text in conditions:
@@ -47,8 +47,8 @@ def read_condition(text: str) -> tuple[str, str, str]:
     """Splits a condition like ``auc>0.7`` into name, operator and value. Raises BadInput."""
     parts = _CONDITION.fullmatch(text)
     if parts is None:
-        hint = "Write NAME, one of = != < <= > >= ~ (contains), and a value: auc>0.7."
-        raise BadInput(f"{text!r} is not a condition", hint)
+        hint = "Format it as NAME OP VALUE, like auc>0.7. Operators: = != < <= > >= ~ (contains)."
+        raise BadInput(f"{text!r} is not a valid condition", hint)
     name, op, value = parts.groups()
     return name, op, value
 
@@ -56,11 +56,11 @@ def read_condition(text: str) -> tuple[str, str, str]:
 def sort(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """Sorts runs by a field, best metric first. Runs without the field come last."""
     _check_name(runs, name)
-    valued = [run for run in runs if value_of(run, name) is not None]
-    keys = _to_comparable(name, *(value_of(run, name) for run in valued))
-    order = sorted(range(len(valued)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER)
-    others = [run for run in runs if value_of(run, name) is None]
-    return [*(valued[index] for index in order), *others]
+    with_value = [run for run in runs if value_of(run, name) is not None]
+    keys = _to_comparable(name, *(value_of(run, name) for run in with_value))
+    order = sorted(range(len(with_value)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER)
+    without_value = [run for run in runs if value_of(run, name) is None]
+    return [*(with_value[index] for index in order), *without_value]
 
 
 def value_of(run: Mapping[str, Any], name: str) -> Any:
@@ -71,10 +71,10 @@ def value_of(run: Mapping[str, Any], name: str) -> Any:
 
 def compare(runs: Sequence[RunDetails]) -> RunComparison:
     """Splits the runs' fields into differing and equal values."""
-    facts = [dict(_flatten({name: run.get(name) for name in _COMPARED_FIELDS})) for run in runs]
-    all_names = dict.fromkeys(name for each in facts for name in each)
+    flat_runs = [dict(_flatten({name: run.get(name) for name in _COMPARED_FIELDS})) for run in runs]
+    all_names = dict.fromkeys(name for each in flat_runs for name in each)
     names = sorted(all_names, key=lambda name: _COMPARED_FIELDS.index(name.partition(".")[0]))
-    values = {name: [each.get(name) for each in facts] for name in names}
+    values = {name: [each.get(name) for each in flat_runs] for name in names}
     return {
         "runs": [run["run"] for run in runs],
         "different": [{"name": n, "values": v} for n, v in values.items() if not _is_same(v)],
@@ -97,7 +97,9 @@ def _is_same(values: Sequence[Any]) -> bool:
 def _check_name(runs: Sequence[ListedRun], name: str) -> None:
     names = {key for run in runs for scope in (run, *(run[g] for g in _GROUPS)) for key in scope}
     if runs and name not in names:
-        raise BadInput(f"no run has {name!r}", did_you_mean(name, names - set(_GROUPS), "names"))
+        raise BadInput(
+            f"unknown run field {name!r}", did_you_mean(name, names - set(_GROUPS), "names")
+        )
 
 
 def _matches(name: str, value: Any, op: str, text: str) -> bool:

@@ -105,20 +105,20 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
 
 
 def training_result(folder: Path) -> TrainingResult:
-    """The result that a run's process wrote. Raises FileNotFoundError unless it succeeded."""
+    """Reads a run's result file. Raises FileNotFoundError if the run did not succeed."""
     result: TrainingResult = read_result(folder)
     return result
 
 
 def find_run(platform: Platform, text: str) -> StoredResource:
-    """The current state of the run that ``stored_run`` finds. Raises NotFound."""
+    """Looks up a run by ID, ID suffix or model version. Raises NotFound."""
     return current_state(platform, stored_run(platform, text))
 
 
 def current_state(platform: Platform, run: StoredResource) -> StoredResource:
     """Returns the run, marked as failed if its process died while the platform was down.
 
-    While the platform is up, its control plane finds such runs and records what became of them.
+    While the platform is up, the control plane detects lost runs and updates their status.
     """
     if run.resource.kind != "Run" or run.status.phase not in OPEN:
         return run
@@ -130,13 +130,13 @@ def current_state(platform: Platform, run: StoredResource) -> StoredResource:
 def close_lost_run(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
     """Marks a run whose process died as failed, or as canceled if that was requested."""
     folder = home.training / run.resource.name
-    by = cancelled_by(folder)
-    phase, message = (CANCELLED, f"cancelled by {by}") if by else (FAILED, LOST)
-    at = max(run.created_at, last_activity(folder))
-    time = saved_usage(folder / USAGE_FILE)
+    user = cancelled_by(folder)
+    phase, message = (CANCELLED, f"cancelled by {user}") if user else (FAILED, LOST)
+    ended_at = max(run.created_at, last_activity(folder))
+    compute_time = saved_usage(folder / USAGE_FILE)
     costs: Mapping[str, object]
-    costs = {} if time is None else run_costs(time, settings.training)
-    return replace(run, status=final_status(run, phase, message, at, **costs))
+    costs = {} if compute_time is None else run_costs(compute_time, settings.training)
+    return replace(run, status=final_status(run, phase, message, ended_at, **costs))
 
 
 def cancel(platform: Platform, name: str) -> ListedRun | RunState:
@@ -154,7 +154,7 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     try:
         with platform.catalog() as catalog:
             run = current_state(platform, catalog.get("Run", name))
-    except NotFound:  # it was cancelled before its process could record that it began
+    except NotFound:  # the run was canceled before it was recorded
         return {"run": name, "phase": CANCELLED, "message": f"cancelled by {by}"}
     if run.status.phase in OPEN and not is_run_active(folder):
         run = close_lost_run(platform.home, platform.settings, run)
@@ -166,7 +166,7 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
 def record_run(
     commands: Control, name: str, spec: Mapping[str, Any], status: Status, project: str = ""
 ) -> None:
-    """Writes a run with its status into the catalog."""
+    """Saves a run and its status to the catalog."""
     args = {"name": name, "spec": dict(spec), "status": status_data(status), "project": project}
     commands.ask("record_run", args)
 
@@ -205,7 +205,7 @@ def _row(run: StoredResource, version: ModelVersion | None = None) -> ListedRun:
 
 
 def _from_version(version: ModelVersion | None) -> dict[str, Any]:
-    """Defaults for the detail of a run's status, from the registry."""
+    """Returns default run status fields, taken from the run's model version."""
     if version is None:
         return {}
     lineage = version.lineage

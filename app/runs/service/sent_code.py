@@ -14,16 +14,16 @@ from tondo.serving.errors import Forbidden
 
 
 def unpack_project(
-    settings: Settings, who: Identity, code: str, folder: Path, project: str, instead: str = ""
+    settings: Settings, who: Identity, code: str, folder: Path, project: str, alternative: str = ""
 ) -> Path:
-    """Returns ``code`` if it is a directory; otherwise unpacks it and returns ``folder``.
+    """Unpacks the uploaded archive ``code`` into ``folder`` and returns the project path.
 
-    Raises Forbidden as ``authorize_code_upload`` does, and BadInput for the code of another
-    project.
+    If ``code`` is a directory, it is returned unchanged. Raises Forbidden if the caller may not
+    upload code, or BadInput if the code belongs to another project.
     """
     if Path(code).is_dir():  # it is on this machine
         return Path(code)
-    authorize_code_upload(settings, who, project, instead)
+    authorize_code_upload(settings, who, project, alternative)
     unpack(Path(code), folder, project)
     actual = project_here(folder)
     if project not in ("", EVERYWHERE) and actual != project:  # names would resolve wrongly
@@ -33,17 +33,18 @@ def unpack_project(
 
 
 def authorize_code_upload(
-    settings: Settings, who: Identity, project: str | None, instead: str = ""
+    settings: Settings, who: Identity, project: str | None, alternative: str = ""
 ) -> None:
-    """Raises Forbidden unless the caller may send code for a project; with None, for any project.
+    """Raises Forbidden unless the caller may upload code to the project.
 
-    ``instead`` is a hint that offers an alternative to uploading code.
+    If ``project`` is None, permission in any project is enough. ``alternative`` is appended to the
+    error's hint.
     """
     setting = settings.training.sent_code
     if setting == "off":
-        what = "sending code is turned off: this platform runs only code that is on its machine"
-        hint = "Ask an operator to apply the project there, or to change training.sent_code."
-        raise Forbidden(what, f"{hint} {instead}".strip())
+        what = "code uploads are disabled: this platform only runs code stored on its server"
+        hint = "Ask an operator to apply the project on the server or change training.sent_code."
+        raise Forbidden(what, f"{hint} {alternative}".strip())
     role = Role.DEVELOPER if setting == "developers" else Role.OWNER
     if who.may_somewhere(role) if project is None else who.may(role, project):
         return
@@ -56,4 +57,4 @@ def authorize_code_upload(
         f"this sends code to the platform, and {who.name} needs the owner role in {where} for that"
     )
     hint = 'Ask an owner to run it, or an operator to set training.sent_code to "developers".'
-    raise Forbidden(what, f"{hint} {instead}".strip())
+    raise Forbidden(what, f"{hint} {alternative}".strip())

@@ -1,7 +1,7 @@
-"""Training on served features: the values that a model received, with the outcomes.
+"""Builds training data from the features that were logged at serving time.
 
-Nothing is recomputed. Each row of the spine's table names the request that it is the outcome of,
-and gets that request's features from the prediction log, with its time and model version.
+Features are not recomputed. Each spine row references a request ID, and is joined to that request's
+features, timestamp and model version in the prediction log.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tondo.training.gallery import Gallery, having
 from tondo.training.spine import read_spine, spine_table
 
 SERVED_AT, SERVED_BY = "__served_at", "__served_by"
-"""The columns of the request's time and of the model version that answered it."""
+"""Column names for the request timestamp and the model version that served the request."""
 
 
 def served_frame(
@@ -47,10 +47,10 @@ def served_frame(
     needed: Collection[ServicePlan] = (),
     sources: Collection[Source] = (),
 ) -> TrainingFrame:
-    """Joins labelled rows by request id with the features that ``versions`` were served.
+    """Joins labeled rows, by request ID, to the features logged for ``versions``.
 
-    Rows of other requests are skipped. The result also has the keys and request fields that the
-    ``needed`` plans read. ``sources`` are as in ``read_spine``. Raises BadInput if no row remains.
+    Unmatched rows are dropped. The result includes the keys and request fields that the ``needed``
+    plans read. See ``read_spine`` for ``sources``. Raises BadInput if no rows match.
     """
     rows, plans = spine_table(model, lake), [plan, *needed]
     snapshot = rows.latest()
@@ -59,7 +59,7 @@ def served_frame(
     joined = None if logged is None else _join_log(spine, model.spine.served, logged)
     if joined is None or not joined.num_rows:
         raise BadInput(
-            f"no row of {model.spine.place} names a request in the log of service {plan.name!r}",
+            f"no row of {model.spine.place} matches a request in the log of service {plan.name!r}",
             f"Store each prediction's request_id in {model.spine.served!r}.",
         )
     path = folder / "served.parquet"
@@ -83,7 +83,7 @@ def logged_features(
 
 
 def compatible_versions(platform: Platform, gallery: Gallery, plan: ServicePlan) -> set[Version]:
-    """The versions whose features have the same meaning as those of the plan."""
+    """Returns the model versions whose feature definitions are compatible with the plan."""
     versions = set()
     for version in gallery.search(having("service", plan.name)):
         if version.service == plan.name:  # searches ignore case
@@ -95,7 +95,7 @@ def compatible_versions(platform: Platform, gallery: Gallery, plan: ServicePlan)
 
 
 def _read_log(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Version]) -> pa.Table:
-    """The logged features of every request to these versions, by request id."""
+    """Reads the request IDs and logged features for these versions, excluding shadow traffic."""
     outputs = [output.column for output in plan.outputs]
     metadata = ["request_id", "row", "family", "version", "at"]
     where = [NOT_SHADOW, Condition("service", "==", plan.name)]
@@ -108,10 +108,10 @@ def _read_log(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Ver
 def _join_log(spine: pa.Table, id_column: str, logged: pa.Table) -> pa.Table:
     """Joins spine rows to their logged features, in order. A duplicate ID uses its first entry."""
     logged = logged.sort_by(SERVED_AT)
-    ids, first = np.unique(logged.column("id").to_numpy(), return_index=True)
+    ids, first_indices = np.unique(logged.column("id").to_numpy(), return_index=True)
     indices = pc.index_in(spine.column(id_column), pa.array(ids, pa.string()))
     is_logged = pc.is_valid(indices)
-    rows = pa.array(first).take(indices.filter(is_logged).combine_chunks())
+    rows = pa.array(first_indices).take(indices.filter(is_logged).combine_chunks())
     joined, values = spine.filter(is_logged), logged.drop_columns(["id"]).take(rows)
     for name in values.column_names:
         joined = joined.append_column(values.schema.field(name), values.column(name))

@@ -1,7 +1,6 @@
 """Orders an imported model's columns according to its MLflow signature.
 
-A model that was fitted on an array has no names of its own, and MLflow passes it the columns in the
-order of the signature.
+A model fitted on an array has no column names, so MLflow passes the columns in signature order.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ from tondo.training.trainers.port import FittedModel
 def with_signature_order(
     model: CanvasModel, names: Sequence[str], plan: ServicePlan
 ) -> CanvasModel:
-    """Returns the model with the signature's columns, if the family has all of them."""
+    """Sets the model's columns to the signature's columns, if the family provides all of them."""
     if names:
-        with suppress(BadInput):  # a pipeline may drop the others; see checking_signature
+        with suppress(BadInput):  # a pipeline may drop the others; see with_signature_check
             columns = match_columns(names, (), matrix_columns(plan, model.columns))
             return replace(model, columns={column.name: column.expr for column in columns})
     return model
@@ -38,16 +37,19 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
 
     def train_and_check(context: RunContext, dataset: Dataset) -> FittedModel:
         fitted = train(context, dataset)
-        read = [column.name for column in fitted.columns or dataset.columns]
+        input_names = [column.name for column in fitted.columns or dataset.columns]
         # The fitted columns may be converted or renamed, so names are matched with the family's.
-        signed = {*names, *(c.name for name in names for c in _match(name, dataset.inputs))}
-        if all(column in signed for column in read):
-            return _with_order_remark(fitted, names, read, dataset)
+        signature_names = {
+            *names,
+            *(c.name for name in names for c in _match(name, dataset.inputs)),
+        }
+        if all(column in signature_names for column in input_names):
+            return _with_order_remark(fitted, names, input_names, dataset)
         what = (
             f"the model's signature has {join_names(names)}, but it would read the family's "
-            f"{join_names(read)} by position"
+            f"{join_names(input_names)} by position"
         )
-        if any(column in signed for column in read):
+        if any(column in signature_names for column in input_names):
             raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
         return replace(fitted, remark="; ".join(filter(None, (fitted.remark, what))))
 
@@ -55,17 +57,21 @@ def with_signature_check(model: CanvasModel, names: Sequence[str]) -> CanvasMode
 
 
 def _with_order_remark(
-    fitted: FittedModel, names: Sequence[str], read: Sequence[str], dataset: Dataset
+    fitted: FittedModel, names: Sequence[str], input_names: Sequence[str], dataset: Dataset
 ) -> FittedModel:
-    """Adds a remark if MLflow swaps the model's columns, which LightGBM does not notice."""
-    signed, used = (
+    """Adds a warning if MLflow would silently pass a LightGBM model its columns out of order."""
+    signature_names, used = (
         [column.name for name in each for column in _match(name, dataset.inputs)]
-        for each in (names, read)
+        for each in (names, input_names)
     )
-    if fitted.framework != "lightgbm" or signed == used or sorted(signed) != sorted(used):
+    if (
+        fitted.framework != "lightgbm"
+        or signature_names == used
+        or sorted(signature_names) != sorted(used)
+    ):
         return fitted
     remark = (
-        f"it gets {join_names(read)} by name, as in training; MLflow predicts "
+        f"it gets {join_names(input_names)} by name, as in training; MLflow predicts "
         "differently, because it "
         f"passes {join_names(names)} by position"
     )

@@ -122,7 +122,7 @@ def with_unused_column_remark(
 
 
 def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColumn, ...]:
-    """The declared columns, or else every output that a file could read."""
+    """Returns the model's declared columns, or else all service outputs of a supported type."""
     readable = (*NUMERIC, *LISTS, TEXT)
     outputs = {name: col(name) for name, dtype in output_types(plan).items() if dtype in readable}
     return matrix_columns(plan, outputs if model.columns is None else model.columns)
@@ -131,9 +131,9 @@ def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColu
 def with_inputs_of(
     file: Path, inputs: FileInputs, model: CanvasModel, plan: ServicePlan
 ) -> CanvasModel:
-    """Returns the model with the inputs of a file in its order, by name if it has names.
+    """Aligns the model's columns with an imported file's inputs, matching by name if possible.
 
-    Raises BadInput if the file names a column that the family lacks.
+    Raises BadInput if the file requires a column that the family does not provide.
     """
     from tondo.training.package.file_columns import has_names, match_columns, tensor_columns
 
@@ -148,8 +148,8 @@ def with_inputs_of(
         if not is_declared and (column.length is not None or column.categories is not None)
     ]
     required = [c for c in columns if c not in optional and c.name not in model.left_out]
-    read = match_columns(names, required, optional)
-    return replace(model, columns={column.name: column.expr for column in read})
+    input_columns = match_columns(names, required, optional)
+    return replace(model, columns={column.name: column.expr for column in input_columns})
 
 
 def _with_numbers_only(

@@ -64,7 +64,7 @@ _JOB_MODULE = "tondo.app.runs.commands.training_job"
 
 
 def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -> TrainingResult:
-    """Runs the training as a Ray job and waits for it. Raises the job's error if it fails.
+    """Submits a training job to Ray and waits for it. Raises the job's error on failure.
 
     Cancels the run if this process is interrupted.
     """
@@ -79,16 +79,16 @@ def submit(platform: Platform, request: RunRequest, advance: ProgressCallback) -
 
 def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
     """Returns the request with the model's project filled in. Raises NotFound."""
-    if (sent := _sent_project(platform, request)) is not None:
-        return replace(request, project=sent)  # without running its code in this process
+    if (uploaded := _sent_project(platform, request)) is not None:
+        return replace(request, project=uploaded)  # without running its code in this process
     file = model_file(platform, request.family, request.project)
     return replace(request, project=project_of(file))
 
 
 def _sent_project(platform: Platform, request: RunRequest) -> Path | None:
     """Returns the uploaded project, unless local code exists. Uploads run only in jobs."""
-    is_here = request.project is not None or model_files(Path.cwd())
-    return None if is_here else latest_uploaded_project(platform, request.family)
+    has_local_code = request.project is not None or model_files(Path.cwd())
+    return None if has_local_code else latest_uploaded_project(platform, request.family)
 
 
 def start(platform: Platform, request: RunRequest) -> None:
@@ -113,7 +113,7 @@ def start(platform: Platform, request: RunRequest) -> None:
 
 
 def _record_pending(platform: Platform, request: RunRequest) -> None:
-    """Records a submitted run, so that it fails visibly if its job never gets to start."""
+    """Records a run as pending, so a failure is visible even if its job never starts."""
     with platform.catalog() as catalog:
         if catalog.find("Run", request.run_id) is not None:  # as for schedules and retries
             return
@@ -171,18 +171,18 @@ def start_once(platform: Platform, request: RunRequest) -> None:
 
 
 def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> TrainingResult:
-    """Waits for a run that is a Ray job, and returns its result. Raises its error if it fails."""
+    """Waits for a run's Ray job and returns the result. Raises the run's error on failure."""
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable(f"the platform of {platform.home.root} is down", "Start it: tondo up")
     folder = platform.home.training / run_id
 
-    def relay() -> None:
+    def relay_progress() -> None:
         if progress := latest_progress(folder):
             advance(*progress)
 
     try:
-        ray_jobs.follow(cluster, job_of(run_id), relay)
+        ray_jobs.follow(cluster, job_of(run_id), relay_progress)
     except AppError as error:
         if run_folder.cancelled_by(folder):
             raise Cancelled(error.what, error.hint) from None
@@ -191,7 +191,7 @@ def follow(platform: Platform, run_id: str, advance: ProgressCallback) -> Traini
 
 
 def run_here(platform: Platform, request: RunRequest, advance: ProgressCallback) -> TrainingResult:
-    """Runs the training from this process; only jobs and imports use the cluster."""
+    """Executes a training run in this process. Only Ray jobs and imports use cluster workers."""
     try:
         file = model_file(platform, request.family, request.project)
         code = code_state(file.parent)
@@ -214,7 +214,7 @@ def run_here(platform: Platform, request: RunRequest, advance: ProgressCallback)
     cluster = platform.cluster() if in_ray_job() or request.file else None
     if cluster is None and in_ray_job():
         raise Unavailable(
-            f"this job does not run on the cluster of {platform.home.root}",
+            f"this job is not running on the cluster of {platform.home.root}",
             "Set TONDO_HOME in the job's runtime environment.",
         )
     with (
@@ -242,7 +242,7 @@ def resume_search(platform: Platform, request: RunRequest) -> RunRequest:
     folder = max((path.parents[1] for path in trial_logs), default=None)  # names contain the time
     if folder is None or (folder / _RESULT).exists():
         raise NotFound(
-            f"no search for {request.family} was interrupted",
+            f"no interrupted search found for {request.family}",
             "Remove --resume to start a new search.",
         )
     if run_folder.is_run_active(folder):

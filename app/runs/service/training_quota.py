@@ -42,8 +42,8 @@ _QuotaSnapshot = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, Train
 class TrainingQuotas:
     """Checks whether a new training run would exceed a quota.
 
-    Usage is cached until ``renew``, since there may be many runs. It excludes ``run``, which is
-    about to start, and ``job``, which starts it.
+    Usage is expensive to compute, so it is cached until ``renew``. The run being admitted (``run``)
+    and its parent job (``job``) are not counted.
     """
 
     platform: Platform
@@ -76,11 +76,11 @@ class TrainingQuotas:
             limits = [each for s in specs for each in (s.trainings, s.cpu_hours, s.gpu_hours)]
             if all(limit is None for limit in limits):
                 return (), {}, defaultdict(TrainingUsage)
-            homes = _projects_by_family(catalog)
+            projects = _projects_by_family(catalog)
             return (
                 quotas,
-                homes,
-                _usage_by_project(self.platform, catalog, homes, self.run, self.job),
+                projects,
+                _usage_by_project(self.platform, catalog, projects, self.run, self.job),
             )
 
 
@@ -91,9 +91,10 @@ def check_training_quota(platform: Platform, family: str, run: str) -> None:
 
 @contextmanager
 def job_admission(platform: Platform, project: str, parent: str = "") -> Iterator[None]:
-    """Guards the submission of a user job, which counts as a run. Raises Conflict.
+    """Checks the quota and holds the admission lock while a user job is submitted.
 
-    ``parent`` is the submitting job, whose quota slot the new job shares.
+    A user job counts as one run, and shares the quota slot of the submitting job ``parent``.
+    Raises Conflict if the quota is exceeded.
     """
     with admission_lock(platform.home):
         _refuse(TrainingQuotas(platform, job=parent).over_in(project))
@@ -102,7 +103,7 @@ def job_admission(platform: Platform, project: str, parent: str = "") -> Iterato
 
 @contextmanager
 def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
-    """Counts the block as an in-process run. Raises Conflict if it exceeds a quota."""
+    """Holds a quota slot for an in-process run. Raises Conflict if the quota is exceeded."""
     with ExitStack() as stack:
         if current_job() != job_of(run):  # else it was admitted with its job
             with admission_lock(platform.home):
@@ -111,10 +112,10 @@ def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
         yield
 
 
-def _refuse(why: str) -> None:
-    if why:
+def _refuse(reason: str) -> None:
+    if reason:
         raise QuotaUsedUp(
-            why, "Wait for other runs to finish, or ask an operator to raise the quota."
+            reason, "Wait for other runs to finish, or ask an operator to raise the quota."
         )
 
 
@@ -134,12 +135,16 @@ def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
 
 
 def _projects_by_family(catalog: Catalog) -> Mapping[str, str]:
-    """The project of each model family."""
+    """Maps each model family to its project."""
     return {each.resource.name: each.resource.project for each in catalog.list("ModelFamily")}
 
 
 def _usage_by_project(
-    platform: Platform, catalog: Catalog, homes: Mapping[str, str], exclude: str = "", job: str = ""
+    platform: Platform,
+    catalog: Catalog,
+    projects: Mapping[str, str],
+    exclude: str = "",
+    job: str = "",
 ) -> Mapping[str, TrainingUsage]:
     """Returns each project's training usage, excluding a run that ``job`` is about to start.
 
@@ -148,31 +153,31 @@ def _usage_by_project(
     now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[StoredResource]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
-        runs[homes.get(run.resource.spec["model"], "")].append(
+        runs[projects.get(run.resource.spec["model"], "")].append(
             _with_hours(platform.home, platform.settings, run)
         )
     open_jobs = {} if cluster is None else ray_jobs.open_metadata(cluster)
-    busy = {
+    parent_jobs = {
         (info.get(ray_jobs.PROJECT, ""), info.get(ray_jobs.PARENT, ""))
         for info in open_jobs.values()
     }
     for name, family, parent in _active_runs(platform, catalog, open_jobs):
-        open_runs[homes.get(family, "")].add(name)
-        busy.add((homes.get(family, ""), parent))
-    for id, metadata in open_jobs.items():
+        open_runs[projects.get(family, "")].add(name)
+        parent_jobs.add((projects.get(family, ""), parent))
+    for job_id, metadata in open_jobs.items():
         project = metadata.get(ray_jobs.PROJECT, "")
-        if project and id != job and (project, id) not in busy:
-            open_runs[project].add(f"Job/{id}")
+        if project and job_id != job and (project, job_id) not in parent_jobs:
+            open_runs[project].add(f"Job/{job_id}")
     usage = defaultdict[str, TrainingUsage](TrainingUsage)
     usage |= {
         p: training_usage(runs[p], open_runs[p] - {exclude}, now) for p in {*runs, *open_runs}
     }
     for family, time in unrecorded_usage(platform.home, now - WINDOW):
-        before = usage[homes.get(family, "")]
-        usage[homes.get(family, "")] = replace(
-            before,
-            cpu_hours=before.cpu_hours + time.cpu * SECOND / HOUR,
-            gpu_hours=before.gpu_hours + time.gpu * SECOND / HOUR,
+        project_usage = usage[projects.get(family, "")]
+        usage[projects.get(family, "")] = replace(
+            project_usage,
+            cpu_hours=project_usage.cpu_hours + time.cpu * SECOND / HOUR,
+            gpu_hours=project_usage.gpu_hours + time.gpu * SECOND / HOUR,
         )
     return usage
 
@@ -212,7 +217,7 @@ def _has_ended(home: Home, catalog: Catalog, name: str) -> bool:
 
 
 def _with_hours(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
-    """The run with the time that it has used so far, if it is running or was killed."""
+    """Adds the last saved compute time to the status of an active or killed run."""
     if "cpuSeconds" in run.status.detail:
         return run
     time = saved_usage(home.training / run.resource.name / USAGE_FILE)

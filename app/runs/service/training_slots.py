@@ -34,7 +34,7 @@ def admission_lock(home: Home) -> AbstractContextManager[None]:
 
 @contextmanager
 def hold_slot(home: Home, slot: Slot) -> Iterator[None]:
-    """Holds a slot until the block ends. It must be entered under the ``admission_lock``."""
+    """Holds a slot until the block exits. The caller must hold ``admission_lock`` on entry."""
     folder = home.run / _FOLDER
     folder.mkdir(parents=True, exist_ok=True)
     for existing in folder.glob("*.json"):
@@ -52,7 +52,7 @@ def hold_slot(home: Home, slot: Slot) -> Iterator[None]:
 
 
 def held_slots(home: Home) -> Iterator[Slot]:
-    """The slots whose processes are alive."""
+    """Yields the slots held by live processes."""
     for path in (home.run / _FOLDER).glob("*.json"):
         with suppress(FileNotFoundError), path.open("rb") as file:
             try:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 _HOUR_S = 3600
 _MIN_DISTRIBUTED_S = 60.0
-"""Shorter searches run in one process, because workers take seconds to start."""
+"""The minimum search duration that justifies the startup time of cluster workers."""
 _PARAMETER_ALIASES = (
     ("eta", "learning_rate"),
     ("gamma", "min_split_loss"),
@@ -50,8 +50,8 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
     for pair in _PARAMETER_ALIASES:
         for name, other in (pair, pair[::-1]):
             if name in plan.space and other in model.parameters:
-                what = f"{name} is the parameter that {model.family} calls {other}"
-                raise BadInput(what, f"Search it by that name: --set {other}=...")
+                what = f"{name} is an alias of {other}, which {model.family} already sets"
+                raise BadInput(what, f"Use the model's name for it: --set {other}=...")
     for bounds in boundary_settings(plan.space):
         check_parameters(model.with_settings(bounds))
 
@@ -73,7 +73,7 @@ def tune_model(
         if cluster is None or (seconds < _MIN_DISTRIBUTED_S and not options["num_gpus"]):
             return None
         connect(cluster)
-        if search.method == "pbt":  # its trials continue each other's files
+        if search.method == "pbt":  # PBT trials resume from each other's checkpoints
             return Workers(_bundle(pin_to_home(home, options)))
         return Workers(_bundle(options), own_disks=bool(nodes_without_home(home)))
 
@@ -116,7 +116,7 @@ def _plan(search: Search, model: CanvasModel, settings: Settings) -> SearchPlan:
     space, _ = read_space({**model.search, **search.space})
     if not space:
         raise BadInput(
-            f"there are no parameters to search for {model.family}",
+            f"no search space is defined for {model.family}",
             "Pass a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or search={...} "
             "in the model.",
         )

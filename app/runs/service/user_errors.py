@@ -18,7 +18,7 @@ _FRAME = re.compile(r'File "([^"\n]+)", line (\d+)')
 _COLORS = re.compile(r"\x1b\[[\d;]*m")
 _LOCATION_PREFIX = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
 _PACKAGED = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
-"""A custom model's class runs from a temporary copy of the project."""
+"""Matches paths in the temporary project copy that custom model code runs from."""
 _LIBRARIES = frozenset({"site-packages", "dist-packages"})
 _HINT = "Fix the error in the project's code, and train again."
 
@@ -49,7 +49,7 @@ def user_errors(*projects: Path) -> Iterator[None]:
 
 
 def _model_failure(error: Exception) -> TondoError | None:
-    """The error to report if a model's process failed outside the project's code."""
+    """Converts a model subprocess failure to a TondoError. Returns None for other errors."""
     from tondo.training.package.failures import prediction_failure
     from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 
@@ -69,7 +69,7 @@ def _with_location(error: BaseException, project: Path) -> TondoError | None:
 
 
 def _summary(error: BaseException) -> str:
-    """The type and message of an error, without the traceback that another process put in it."""
+    """Returns an error's type and message, stripping any embedded remote traceback."""
     text = _COLORS.sub("", str(error)).strip()
     frames = list(_FRAME.finditer(text))
     if not frames:
@@ -79,21 +79,23 @@ def _summary(error: BaseException) -> str:
 
 
 def _location(error: BaseException | None, project: Path) -> str:
-    """``file:line`` of the innermost call in the project; empty if there is none."""
+    """Returns ``file:line`` of the innermost stack frame in the project, or "" if none."""
     location = ""
     while error is not None:
-        calls = [(f.filename, str(f.lineno)) for f in traceback.extract_tb(error.__traceback__)]
-        calls += _FRAME.findall(str(error))  # Ray's workers send their tracebacks as text
-        inside = [f"{name}:{line}" for file, line in calls if (name := _relative(file, project))]
-        location = inside[-1] if inside else location
-        if inside and not isinstance(error, TondoError):
-            break  # what the user's code has caught and replaced is not the cause
+        frames = [(f.filename, str(f.lineno)) for f in traceback.extract_tb(error.__traceback__)]
+        frames += _FRAME.findall(str(error))  # Ray's workers send their tracebacks as text
+        locations = [
+            f"{name}:{line}" for file, line in frames if (name := _relative(file, project))
+        ]
+        location = locations[-1] if locations else location
+        if locations and not isinstance(error, TondoError):
+            break  # ignore earlier exceptions that the user's code handled
         error = error.__cause__ or error.__context__
     return location
 
 
 def _relative(file: str, project: Path) -> str:
-    """The path of a file within the project; empty for other files and installed packages."""
+    """Returns a project-relative path, or "" for external files and installed packages."""
     if packaged := _PACKAGED.fullmatch(file):
         # Imported models have code there too, which is not the project's.
         return packaged[1] if (project / packaged[1]).is_file() else ""
