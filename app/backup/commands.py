@@ -1,4 +1,4 @@
-"""``tondo backup, restore, transfer``."""
+"""The ``tondo backup``, ``tondo restore`` and ``tondo transfer`` commands."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def backup(
         str, typer.Argument(help="The backup folder: a local path or a URL such as s3://…")
     ],
     keep: Annotated[
-        int | None, typer.Option("--keep", min=1, help="Remove all but this many backups.")
+        int | None, typer.Option("--keep", min=1, help="Keep only this many of the latest backups.")
     ] = None,
 ) -> None:
     """Back up all platform data. The platform can keep running.
@@ -68,7 +68,7 @@ def backup(
 
 def restore(
     place: Annotated[
-        str, typer.Argument(help="A backup, or a folder of backups for the latest one.")
+        str, typer.Argument(help="The backup to restore. For a folder, the latest backup is used.")
     ],
     output: OutputOption = Output.table,
 ) -> None:
@@ -101,10 +101,10 @@ def restore(
         "CHANGE": lambda row: row["change"],
         "AT": lambda row: format_short_time(row["at"]),
     }
-    show_list(result.lost, columns, output, none="No changes after the backup are known.")
-    note(f"the home is as it was at {result.record.at}; next: tondo up")
+    show_list(result.lost, columns, output, none="No changes found since the backup.")
+    note(f"restored the home to its state at {result.record.at}; next: tondo up")
     if result.former is not None:
-        note(f"the former home is in {result.former}; remove it when you no longer need it")
+        note(f"moved the previous home to {result.former}; delete it when you no longer need it")
     for external in result.record.elsewhere:
         note(f"not in the backup: {external}")
 
@@ -120,7 +120,7 @@ def _absolute_location(location: str) -> str:
 def transfer(
     where: Annotated[TransferTarget, typer.Argument(help="Where to move the data.")],
 ) -> None:
-    """Move tables, models and resources to the servers in the settings, or back to the home."""
+    """Move tables, models and resources to the configured servers, or back to the home."""
     from tondo.app.backup.service.transfer import transfer as move
     from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
 

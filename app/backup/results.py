@@ -1,4 +1,4 @@
-"""Results of restoring backups and of erasing entities from them."""
+"""Result types for restores and for erasures in backups."""
 
 from typing import NotRequired
 
@@ -6,7 +6,10 @@ from typing_extensions import TypedDict
 
 
 class LostChange(TypedDict):
-    """A change that a restored backup lacks; ``at`` is RFC 3339 in UTC, or null if unknown."""
+    """A change that was made after the restored backup was taken.
+
+    ``at`` is an RFC 3339 timestamp in UTC, or null if the time is unknown.
+    """
 
     what: str
     name: str
@@ -15,7 +18,7 @@ class LostChange(TypedDict):
 
 
 class BackupCleanup(TypedDict):
-    """The number of rows erased from a backup, and what could not be erased."""
+    """The number of rows erased from a backup, and a description of any remaining data."""
 
     rows: int | None
     left: str

@@ -56,7 +56,7 @@ else:
 
 
 class DataMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for feature data, training sets and the lake."""
+    """Feature data, training set and lake methods shared by ``Store`` and ``Remote``."""
 
     def preview(
         self,
@@ -171,10 +171,14 @@ class DataMethods(OperationClient):
     def write_join(
         self, rows: Any, features: str | Iterable[str], out: str | Path, **options: Any
     ) -> JoinSummary:
-        """Joins rows like ``join``, and writes the result to the file ``out``.
+        """Runs a point-in-time join like ``join``, and writes the result to a file.
 
-        If ``rows`` is None, joins all entities between ``since`` and ``until``, either once or at
-        the interval ``every``.
+        Args:
+            rows: A file or table with entity keys and a time column. If None, rows are
+                generated for each entity from the ``since``, ``until`` and ``every`` options.
+            features: A feature service, or feature references.
+            out: The output path, ending in ``.parquet``, ``.csv`` or ``.arrow``.
+            **options: Any other option that ``join`` accepts.
         """
         request = self._rows(features, **options)
         return as_result(
@@ -226,7 +230,14 @@ class DataMethods(OperationClient):
         until: Moment | None = None,
         rows: int = 50_000,
     ) -> ComputedStatistics:
-        """Computes statistics of a view's features from a sample of at most ``rows`` events."""
+        """Computes and stores statistics for a view's features.
+
+        Args:
+            view: The view's name.
+            since: Only sample events at or after this time.
+            until: Only sample events before this time.
+            rows: The maximum number of events to sample.
+        """
         request = {"from": time_text(since), "until": time_text(until), "rows": rows}
         title = f"statistics of {view}"
         return as_result(
@@ -259,7 +270,7 @@ class DataMethods(OperationClient):
         return {**request, "every": length_text(every), "definitions": self._definitions(project)}
 
     def offline_views(self, service: str) -> list[str]:
-        """The views of a service that are not in the online store."""
+        """Lists the service's views that have not been materialized."""
         return list(self._do(feature_operations.offline_views, service=service))
 
     def sets(self) -> Listing[TrainingSetRecord]:
@@ -292,7 +303,7 @@ class DataMethods(OperationClient):
             isinstance(splits, Mapping) and all(map(_is_period, splits.values()))
         ):
             hint = "Pass splits={'train': (None, cutoff), 'test': (cutoff, None)}."
-            raise BadInput(f"splits={splits!r} does not map names to periods", hint)
+            raise BadInput(f"splits={splits!r} must map names to periods", hint)
         periods = {
             name: f"{time_text(start) or ''}..{time_text(end) or ''}"
             for name, (start, end) in (splits or {}).items()
@@ -303,9 +314,13 @@ class DataMethods(OperationClient):
         )
 
     def rebuild_set(self, id: str, out: str | Path = "") -> RebuiltTrainingSet:
-        """Rebuilds a training set, into a file if one is given, and compares it with the original.
+        """Rebuilds a training set and compares it with the original.
 
-        The ``answer`` is ``bit-equal``, ``erased``, ``gone`` or ``different``.
+        The result's ``answer`` field is ``bit-equal``, ``erased``, ``gone`` or ``different``.
+
+        Args:
+            id: The training set's id, or a unique prefix.
+            out: An optional Parquet file to write the rebuilt data to.
         """
         return as_result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
 
@@ -320,12 +335,21 @@ class DataMethods(OperationClient):
     def maintain(
         self, table: str | None = None, *, dry_run: bool = False, project: str | Path | None = None
     ) -> Listing[MaintainedTable]:
-        """Merges small files of one or all tables, and expires old snapshots."""
+        """Compacts small files and expires old snapshots.
+
+        Args:
+            table: The table to maintain (default: all tables).
+            dry_run: Report the changes without applying them.
+            project: A project to read the definitions from.
+        """
         request = {"table": table, "dryRun": dry_run, "definitions": self._definitions(project)}
         return Listing(self._work(lake_operations.maintain, "maintain", request=request))
 
     def publish(self) -> Listing[PublishedTable]:
-        """Publishes the tables to the external catalog. Failed tables have a ``problem``."""
+        """Publishes the lake's tables to the external catalog.
+
+        If a table cannot be published, its ``problem`` field contains the error.
+        """
         return Listing(self._work(lake_operations.publish, "publish"))
 
 

@@ -19,7 +19,7 @@ _PAGE_SIZE = 10_000
 
 
 class DiscoveryMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for finding and describing features."""
+    """Feature discovery methods shared by ``Store`` and ``Remote``."""
 
     def features(self, text: str = "") -> Listing[ListedFeature]:
         """Lists all features, or only the features that match every word in ``text``."""
@@ -42,10 +42,10 @@ class DiscoveryMethods(OperationClient):
         Args:
             text: Words that must all occur in a feature's name, tags, owner, description
                 or columns.
-            owner: Only features with this owner.
-            tag: Only features with this tag.
-            entity: Only features of this entity.
-            source: Only features from this source.
+            owner: Filter by owner.
+            tag: Filter by tag.
+            entity: Filter by entity.
+            source: Filter by source.
             deprecated: True for only deprecated features, False to exclude them.
             limit: The maximum number of results, or None for all.
             offset: The number of results to skip.
@@ -63,5 +63,10 @@ class DiscoveryMethods(OperationClient):
                 return as_result(page)
 
     def describe(self, ref: str) -> Description:
-        """Describes a view, feature, service, source, column or model, including its users."""
+        """Returns a definition's details, lineage and consumers.
+
+        Args:
+            ref: The name of a view, service, source or model, or a ``view:feature`` or
+                ``source.column`` reference.
+        """
         return as_result(self._do(operations.describe, of=ref))

@@ -1,4 +1,4 @@
-"""``tondo features list, search, describe``: the catalog of features."""
+"""The ``list``, ``search`` and ``describe`` commands of ``tondo features``."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def _string_option(name: str, help: str) -> Any:
 _filters = with_options(
     "filters",
     {
-        "owner": _string_option("--owner", "Only features of this owner."),
-        "tag": _string_option("--tag", "Only features with this tag."),
-        "entity": _string_option("--entity", "Only features of this entity."),
-        "source": _string_option("--source", "Only features from this source."),
+        "owner": _string_option("--owner", "Filter by owner."),
+        "tag": _string_option("--tag", "Filter by tag."),
+        "entity": _string_option("--entity", "Filter by entity."),
+        "source": _string_option("--source", "Filter by source."),
         "deprecated": Annotated[
             bool | None,
             typer.Option(
-                "--deprecated/--current", help="Only deprecated features, or only current ones."
+                "--deprecated/--current", help="Show only deprecated or only current features."
             ),
         ],
     },
@@ -61,10 +61,8 @@ def list_features(
     output: OutputOption = Output.table,
     filters: Any = None,
 ) -> None:
-    """List features, by owner, tag, entity or source."""
-    empty_message = (
-        "There are no features yet." if not filters else "No feature matches these filters."
-    )
+    """List features, optionally filtered by owner, tag, entity or source."""
+    empty_message = "No features found." if not filters else "No feature matches these filters."
     _show(_search_page(project, "", filters, limit, offset), offset, output, empty_message)
 
 
@@ -76,7 +74,7 @@ def search(
     output: OutputOption = Output.table,
     filters: Any = None,
 ) -> None:
-    """Search features by words, best matches first.
+    """Search features by keyword, best matches first.
 
     A feature matches if its name, tags, owner, description or columns contain all the words.
     """
@@ -98,7 +96,7 @@ def describe(
     project: ProjectOption = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Show a definition with its lineage, users and statistics."""
+    """Show a definition with its lineage, consumers and statistics."""
     if project is None:
         data = current_client().describe(ref)
     else:
@@ -147,7 +145,7 @@ def _show(page: FeatureMatches, offset: int, output: Output, empty_message: str)
     }
     rows = page["features"]
     show_list(rows, columns, output, none=empty_message)
-    if rows and (more := page["total"] - offset - len(rows)):
-        note(f"{more:,} more: use --offset {offset + len(rows)} or a larger --limit")
+    if rows and (remaining := page["total"] - offset - len(rows)):
+        note(f"{remaining:,} more: use --offset {offset + len(rows)} or a larger --limit")
     for remark in page["remarks"]:
         note(remark)

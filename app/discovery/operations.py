@@ -32,7 +32,7 @@ from tondo.app.operations.project_lookup import subject_project_lookup
 def search_features(
     platform: Platform,
     who: Identity,
-    text: Annotated[str, Field(description="Search words, which must all match.")] = "",
+    text: Annotated[str, Field(description="Keywords to search for. All must match.")] = "",
     owner: str | None = None,
     tag: str | None = None,
     entity: str | None = None,
@@ -62,9 +62,9 @@ def describe(
     who: Identity,
     of: Annotated[str, Field(description="A view, feature, service, source, column or model.")],
 ) -> Description:
-    """Describes a view, feature, service, source, column or model, including its users.
+    """Describes a view, feature, service, source, column or model, including its consumers.
 
-    ``usersElsewhere`` counts users in projects that the caller cannot access.
+    ``usersElsewhere`` is the number of consumers in projects that the caller cannot access.
     """
     try:
         with applied_features(platform) as discovery:
@@ -118,7 +118,7 @@ def node_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
 
 
 def hide_other_users(platform: Platform, who: Identity, description: Description) -> None:
-    """Removes users in projects that the caller cannot access, and counts them instead."""
+    """Replaces the consumers that the caller cannot access with a count in ``usersElsewhere``."""
     is_visible, hidden = node_filter(platform, who), 0
     if "services" in description:
         services = description["services"]
@@ -134,6 +134,6 @@ def hide_other_users(platform: Platform, who: Identity, description: Description
 
 
 def _projects_by_view(catalog: Catalog) -> Mapping[str, str]:
-    """The project of each view."""
+    """Maps each view's name to its project."""
     views = catalog.resources("FeatureView", "RequestView")
     return {each.name: each.project for each in views}

@@ -1,6 +1,6 @@
-"""Results of searching and describing features, and their lineage.
+"""Result types for feature search, descriptions and lineage.
 
-Descriptions are final, so that type checkers narrow a ``Description`` by ``"key" in description``.
+The description types are ``@final`` so that ``"key" in description`` narrows the union.
 """
 
 from typing import NotRequired, final
@@ -11,7 +11,7 @@ from tondo.app.data.results.statistics import LatestStatistics
 
 
 class ListedFeature(TypedDict):
-    """A feature; ``window``, ``hop`` and ``ttl`` are in µs, or null if it has none."""
+    """A feature's metadata. ``window``, ``hop`` and ``ttl`` are in µs, or null if not set."""
 
     ref: str
     view: str
@@ -31,7 +31,10 @@ class ListedFeature(TypedDict):
 
 
 class FeatureMatches(TypedDict):
-    """A page of the ``total`` matches; if there are none, ``meant`` may suggest a spelling."""
+    """A page of search results and the total number of matches.
+
+    If nothing matched, ``meant`` may contain a spelling correction.
+    """
 
     features: list[ListedFeature]
     total: int
@@ -52,7 +55,7 @@ class _Description(TypedDict):
 
 
 class DefinitionUsers(_Description):
-    """The services, models and deployments that depend on a definition, directly or not."""
+    """The services, models and deployments that depend on a definition, even transitively."""
 
     services: list[str]
     models: list[str]
@@ -60,7 +63,7 @@ class DefinitionUsers(_Description):
 
 
 class FeatureUsage(DefinitionUsers):
-    """The users of features, and their statistics if any were computed."""
+    """The consumers of a feature or view, and its statistics if they have been computed."""
 
     statistics: NotRequired[LatestStatistics]
 
@@ -90,7 +93,10 @@ class ViewSource(TypedDict):
 
 
 class ViewInputs(TypedDict, total=False):
-    """A view's inputs: ``request`` for a request view, the other keys for a feature view."""
+    """A view's inputs.
+
+    Request views only set ``request``. Feature views set all of the other fields.
+    """
 
     entity: ViewEntity
     source: ViewSource
@@ -101,7 +107,7 @@ class ViewInputs(TypedDict, total=False):
 
 @final
 class ViewDescription(ViewInputs, FeatureUsage):
-    """A feature view with its entity, source and ``ttl`` (µs), or a view of ``request`` fields."""
+    """The description of a feature view or request view. ``ttl`` is in µs."""
 
     view: str
     kind: str
@@ -113,7 +119,7 @@ class ViewDescription(ViewInputs, FeatureUsage):
 
 
 class ServiceFeature(TypedDict):
-    """A feature of a service, with the name of its output column."""
+    """A feature in a service, and the name of its output column."""
 
     column: str
     ref: str
@@ -122,7 +128,10 @@ class ServiceFeature(TypedDict):
 
 @final
 class ServiceDescription(_Description):
-    """A feature service; ``lag`` and ``maxStaleness`` are in µs, and null means no limit."""
+    """The description of a feature service.
+
+    ``lag`` and ``maxStaleness`` are in µs. ``maxStaleness`` is null if staleness is not limited.
+    """
 
     service: str
     owner: str
@@ -141,14 +150,14 @@ class ServiceDescription(_Description):
 
 
 class ColumnReaders(DefinitionUsers):
-    """The features that read some columns, and their users."""
+    """The features that read a set of columns, and the consumers of those features."""
 
     features: list[str]
 
 
 @final
 class SourceDescription(ColumnReaders):
-    """A source with the types of its ``columns``, and the ``features`` that read them."""
+    """The description of a source, including its schema and the features that read it."""
 
     source: str
     table: str
@@ -160,7 +169,7 @@ class SourceDescription(ColumnReaders):
 
 @final
 class ColumnDescription(ColumnReaders):
-    """A column of a source, or a request field, which has no ``dtype`` and ``table``."""
+    """A source column or request field. Request fields omit ``dtype`` and ``table``."""
 
     column: str
     dtype: NotRequired[str]
@@ -188,7 +197,7 @@ Description = (
 
 
 class LineageNode(TypedDict):
-    """A node with the id ``thing``; ``depth`` is its layer, from 0 for columns."""
+    """A lineage graph node. ``thing`` is its id, and ``depth`` is its layer (0 for columns)."""
 
     thing: str
     kind: str
@@ -197,11 +206,14 @@ class LineageNode(TypedDict):
 
 
 LineageLink = TypedDict("LineageLink", {"from": str, "to": str})
-LineageLink.__doc__ = "An edge between two node ids, in the direction in which data flows."
+LineageLink.__doc__ = "A directed edge from an upstream node id to a downstream node id."
 
 
 class LineageGraph(TypedDict):
-    """Everything upstream and downstream of a node; ``hidden`` counts nodes you cannot access."""
+    """The graph of a node's upstream and downstream dependencies.
+
+    ``hidden`` is the number of nodes that were omitted because the caller cannot access them.
+    """
 
     of: str
     things: list[LineageNode]

@@ -22,9 +22,9 @@ routes = Routes("Features")
 def show_view(
     platform: PlatformDep, who: Caller, view: str, feature: str = ""
 ) -> FeatureDescription | ViewDescription:
-    """A feature view, or one of its features, with its statistics, lineage and users.
+    """Returns a view, or one of its features, with its statistics, lineage and consumers.
 
-    ``usersElsewhere`` counts users in projects that the caller cannot access.
+    ``usersElsewhere`` is the number of consumers in projects that the caller cannot access.
     """
     with applied_features(platform) as discovery:
         description = (

@@ -1,1 +1,1 @@
-"""Limits on the resources, data and training time of projects."""
+"""Per-project quotas for resource counts, data volume and training time."""

@@ -16,10 +16,10 @@ else:
 
 
 class StreamMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for streams."""
+    """Stream methods shared by ``Store`` and ``Remote``."""
 
     def replay(self, source: str) -> ReplayedTopic:
-        """Reprocesses a topic's dead letters. Each one that is now valid is ingested once.
+        """Reprocesses a topic's dead letters, and ingests any that are now valid.
 
         Args:
             source: The name of a source that reads a Kafka topic.

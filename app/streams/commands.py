@@ -1,4 +1,4 @@
-"""``tondo features replay`` and ``resume``, for sources that follow a Kafka topic."""
+"""The ``tondo features replay`` and ``tondo features resume`` commands for Kafka sources."""
 
 from __future__ import annotations
 

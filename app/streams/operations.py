@@ -1,4 +1,4 @@
-"""Operations on streams that follow a Kafka topic."""
+"""Operations on streams that consume a Kafka topic."""
 
 from __future__ import annotations
 
@@ -19,5 +19,5 @@ def replay_topic(platform: Platform, source: str, advance: ProgressCallback) -> 
 
 @operation("POST", "/sources/{source}/resume", Role.DEVELOPER, noted="Source")
 def resume_topic(platform: Platform, source: str, start: str = "") -> ResumedTopic:
-    """Continues reading a topic that has stopped."""
+    """Resumes consuming a source's Kafka topic after the stream has stopped."""
     return topics.resume(platform, source, start)

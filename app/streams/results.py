@@ -1,4 +1,4 @@
-"""Results of the operations on streams. Times are RFC 3339 in UTC."""
+"""Result types for stream operations. Timestamps are RFC 3339 in UTC."""
 
 from typing import NotRequired
 
@@ -6,7 +6,10 @@ from typing_extensions import TypedDict
 
 
 class TopicCounts(TypedDict):
-    """A topic's message counts by outcome. ``missing`` counts events without each field."""
+    """A topic's message counts by outcome.
+
+    ``missing`` maps each field to the number of events that did not include it.
+    """
 
     messages: int
     events: int
@@ -34,14 +37,14 @@ class StreamWorkerHealth(TypedDict):
 
 
 class StreamPartition(TypedDict):
-    """A partition of a stream; ``state`` is null if its worker does not respond."""
+    """A stream partition's status. ``state`` is null if its worker is not responding."""
 
     partition: int
     state: StreamWorkerHealth | None
 
 
 class StreamedSource(TypedDict):
-    """A source with the partitions of its stream."""
+    """A streaming source and the status of each partition."""
 
     source: str
     stream: str
@@ -50,7 +53,7 @@ class StreamedSource(TypedDict):
 
 
 class ListedStream(StreamedSource):
-    """A stream; ``landed`` is the time of the last commit to its table, or null if none."""
+    """A stream's status. ``landed`` is the time of its last lake commit, if any."""
 
     landed: str | None
     deadLetters: int
@@ -61,20 +64,20 @@ DeadLetterReason.__doc__ = "A rejection reason, with its event count and an exam
 
 
 class StreamDetails(ListedStream):
-    """A stream with the reasons for its dead letters, most frequent first."""
+    """A stream's status and its dead-letter reasons, most frequent first."""
 
     reasons: list[DeadLetterReason]
 
 
 class ReplayRejection(TypedDict):
-    """The number of messages that are still rejected for one reason."""
+    """A rejection reason and the number of messages that still fail with it after a replay."""
 
     reason: str
     messages: int
 
 
 class ReplayedTopic(TypedDict):
-    """The number of dead letters that were replayed, and the number ``left``."""
+    """The result of a replay: how many dead letters were ingested and how many remain."""
 
     source: str
     replayed: int
@@ -98,7 +101,7 @@ class PartitionAppend(TypedDict):
 
 
 class AppendedEvents(TypedDict):
-    """Confirms that events are durable in a stream's log."""
+    """An acknowledgment that events were durably written to a stream's log."""
 
     stream: str
     events: int

@@ -1,4 +1,4 @@
-"""Routes that show the state of streams."""
+"""HTTP routes for stream status."""
 
 from __future__ import annotations
 

@@ -28,15 +28,15 @@ _FORMAT = 1
 _CONTENT_ADDRESSED = frozenset({"artifacts", "snapshots"})
 """Folders whose files are immutable and must be copied byte for byte."""
 _EXCLUDED = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
-"""Caches and locks."""
+"""Caches and locks, which are not backed up."""
 _TEMPORARY = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 
 
 class CopiedFile(NamedTuple):
     """The digest and size of a copied file.
 
-    ``is_new`` is false for a hard link. ``is_whole`` is false for an unreadable database, which is
-    copied byte for byte.
+    ``is_new`` is false if the file was hard-linked to the previous backup. ``is_whole`` is false if
+    the file is a corrupt database, which is copied byte for byte.
     """
 
     digest: str
@@ -96,7 +96,7 @@ class Copier:
 
 def copy_consistently(file: Path, path: str, copy: Path) -> CopiedFile:
     """Takes a consistent copy of a file. ``path`` is relative to the home."""
-    is_whole = True
+    is_intact = True
     if _is_database(path):
         try:
             (_copy_sqlite if path.endswith(".db") else _copy_lmdb)(file, copy)
@@ -107,17 +107,17 @@ def copy_consistently(file: Path, path: str, copy: Path) -> CopiedFile:
                 raise
             copy.unlink(missing_ok=True)
             shutil.copy2(file, copy)
-            is_whole = False
+            is_intact = False
     else:
         shutil.copy2(file, copy)
     with copy.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
         os.fsync(stream.fileno())
-    return CopiedFile(digest, copy.stat().st_size, is_whole=is_whole)
+    return CopiedFile(digest, copy.stat().st_size, is_whole=is_intact)
 
 
 def files_in(root: Path, name: str) -> Iterator[str]:
-    """Yields the relative paths to back up under ``name``, a file or a folder."""
+    """Yields the relative paths of the files to back up. ``name`` may be a file or a folder."""
     if name in _EXCLUDED:
         return
     if not (root / name).is_dir():
@@ -135,16 +135,16 @@ def _is_same(file: Path, copy: Path) -> bool:
 
 
 def _is_database(path: str) -> bool:
-    """Whether other processes write to the file in place."""
+    """Checks whether a path is a database file that other processes modify in place."""
     return path.partition("/")[0] not in _CONTENT_ADDRESSED and path.endswith(
         (".db", "versions.lmdb", ".head", "data.mdb")
     )
 
 
 def _copy_sqlite(file: Path, copy: Path) -> None:
-    address = f"{file.absolute().as_uri()}?mode=ro"
+    uri = f"{file.absolute().as_uri()}?mode=ro"
     with (
-        closing(sqlite3.connect(address, uri=True, timeout=60)) as source,
+        closing(sqlite3.connect(uri, uri=True, timeout=60)) as source,
         closing(sqlite3.connect(copy)) as target,
     ):
         source.backup(target)
@@ -173,13 +173,15 @@ def file_timestamp(timestamp: int) -> str:
 
 
 def write_backup_manifest(
-    folder: Path, record: BackupManifest, copied: Mapping[str, CopiedFile]
+    folder: Path, manifest: BackupManifest, copied: Mapping[str, CopiedFile]
 ) -> None:
     """Writes the digests in ``sha256sum`` format, then the manifest."""
     lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied.items()))
     with (folder / DIGESTS).open("w") as file:
         file.writelines(lines)
-    (folder / BACKUP_MANIFEST).write_bytes(orjson.dumps(asdict(record), option=orjson.OPT_INDENT_2))
+    (folder / BACKUP_MANIFEST).write_bytes(
+        orjson.dumps(asdict(manifest), option=orjson.OPT_INDENT_2)
+    )
 
 
 def read_backup_manifest(folder: Path) -> BackupManifest:
@@ -187,7 +189,9 @@ def read_backup_manifest(folder: Path) -> BackupManifest:
     try:
         data = orjson.loads((folder / BACKUP_MANIFEST).read_bytes())
         if data["format"] > _FORMAT:
-            raise BadInput(f"{folder} was made by a newer release", "Upgrade Tondo to restore it.")
+            raise BadInput(
+                f"{folder} was created by a newer release", "Upgrade Tondo to restore it."
+            )
         return BackupManifest(data["at"], tuple(data["elsewhere"]), data["format"])
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise DamagedData(
@@ -207,7 +211,7 @@ def parse_digests(text: str) -> dict[str, str]:
 
 
 def backups_in(folder: Path) -> list[Path]:
-    """The backups in a folder, oldest first."""
+    """Lists the complete backups in a folder, oldest first."""
     return sorted(_complete_backups(folder.iterdir())) if folder.is_dir() else []
 
 

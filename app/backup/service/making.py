@@ -45,10 +45,10 @@ _COPY_ORDER = ("control", "llm", "keys", "gallery", "stream", "online")
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """A finished backup's location and size. ``new_bytes`` excludes files shared with others.
+    """The location and size of a completed backup.
 
-    ``damaged`` lists files that were already corrupt, and ``elsewhere`` lists data on external
-    servers.
+    ``new_bytes`` excludes files shared with earlier backups. ``damaged`` lists files that were
+    already corrupt. ``elsewhere`` lists data on external servers, which is not backed up.
     """
 
     place: Path | str
@@ -81,7 +81,7 @@ def existing_home(platform: Platform) -> Path:
     """Returns the home's path. Raises BadInput if it does not exist."""
     home = platform.home.root.resolve()
     if not home.is_dir():
-        raise BadInput(f"there is nothing to back up in {home}", "Check TONDO_HOME.")
+        raise BadInput(f"nothing to back up in {home}", "Check TONDO_HOME.")
     return home
 
 
@@ -112,8 +112,8 @@ def _create_backup(
         copy_home(platform, copier, report)
         damaged = sorted(path for path, copy in copier.copied.items() if not copy.is_whole)
         damaged += _integrity_errors(Home(staging / HOME), platform.clock)
-        record = BackupManifest(format_time(now), tuple(_external_data(platform.settings)))
-        write_backup_manifest(staging, record, copier.copied)
+        manifest = BackupManifest(format_time(now), tuple(_external_data(platform.settings)))
+        write_backup_manifest(staging, manifest, copier.copied)
         staging.rename(destination)
     except (OSError, sqlite3.Error) as error:
         raise Unavailable(
@@ -128,7 +128,7 @@ def _create_backup(
         bytes=sum(each.bytes for each in copied),
         new_bytes=sum(each.bytes for each in copied if each.is_new),
         damaged=tuple(damaged),
-        elsewhere=record.elsewhere,
+        elsewhere=manifest.elsewhere,
     )
 
 
@@ -144,7 +144,7 @@ def copy_home(platform: Platform, copier: Copier, report: ProgressCallback) -> N
         copier.copy(name)
     has_files = (home.lake / CATALOG).exists()
     with platform.lake().keeping_files() if has_files else nullcontext():
-        # Predictions are either in the lake or on their way there.
+        # The lock ensures that each prediction is copied from either the spool or the lake.
         with lock_spool(home.spool) if home.spool.exists() else nullcontext():
             copier.copy("run/serving.json")
             copier.copy("run/predictions")

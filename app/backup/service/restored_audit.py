@@ -1,7 +1,7 @@
-"""Preserves the audit log across a restore, since actions after the backup still happened.
+"""Preserves the audit log across a restore, so that later actions remain auditable.
 
-The restored catalog and registry cannot hold their newer entries, so those are appended to the
-change log.
+Newer catalog and registry entries cannot be added to the restored databases, so they are appended
+to the change log instead.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from tondo.training.gallery import Audit
 _KEYS = (KEY, "LlmKey")
 """The resource kinds that a restore does not roll back."""
 _EFFECTIVE = (DONE, INTERRUPTED, NOT_RECORDED)
-"""The outcomes of attempts that have, or may have, changed something."""
+"""The outcomes of operations that changed state or may have changed it."""
 _UNDONE = "undone by the restore at"
 _NOT_UNDONE = (*_KEYS, ACCESS, "Job", PLATFORM, "Work")
 _UNREADABLE = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
@@ -52,27 +52,29 @@ _identity = attrgetter("at", "actor", "action", "kind", "name")
 """The fields that identify an entry before and after it is carried over."""
 
 
-def carry_over(home: Platform, backup: Platform, record: BackupManifest) -> list[LostChange]:
-    """Appends the audit entries that only ``home`` has to the restored copy, ``backup``.
+def carry_over(home: Platform, backup: Platform, manifest: BackupManifest) -> list[LostChange]:
+    """Copies the audit entries that are missing from the restored ``backup`` from ``home``.
 
     Returns rows for the restore report. Damaged entries are skipped, because rehashing would make
     them look genuine. Raises OSError.
     """
     with suppress(*_UNREADABLE):
         flush_audit_log(home, is_final=True)
-    logged, is_intact = _read_log(home.home.changes)
+    log_entries, is_intact = _read_log(home.home.changes)
     backed_up = Counter(map(_identity, _read_log(backup.home.changes)[0]))
-    decisions = list[AuditChange]()
+    store_entries = list[AuditChange]()
     for read in (_catalog_entries, _registry_entries):
         with suppress(*_UNREADABLE):  # the restore report lists unreadable stores
             backed_up.update(map(_identity, read(backup)))
-            decisions += read(home)
-    new_changes = list(_missing_changes(logged, backed_up))
+            store_entries += read(home)
+    new_changes = list(_missing_changes(log_entries, backed_up))
     note = (
         f"{_UNDONE} "
-        f"{format_time(home.clock.now())}{', except on servers' if record.elsewhere else ''}"
+        f"{format_time(home.clock.now())}{', except on servers' if manifest.elsewhere else ''}"
     )
-    entries = sorted([*new_changes, *_missing_changes(decisions, backed_up)], key=attrgetter("at"))
+    entries = sorted(
+        [*new_changes, *_missing_changes(store_entries, backed_up)], key=attrgetter("at")
+    )
     _append(backup.home.changes, [_mark_undone(each, note) for each in entries])
     damaged = [] if is_intact else [home.home.changes.name]
     damaged += _copy_gateway_logs(home, backup)
@@ -167,11 +169,11 @@ def _append(path: Path, changes: list[AuditChange]) -> None:
         return
     path.parent.mkdir(exist_ok=True)
     with open(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
-        latest, end = last_line(file.fileno())
+        last_hash, end = last_line(file.fileno())
         file.truncate(end)
         file.seek(end)
         for change in changes:
-            latest, line = chained_line(latest, asdict(change))
+            last_hash, line = chained_line(last_hash, asdict(change))
             file.write(line)
         file.flush()
         os.fsync(file.fileno())

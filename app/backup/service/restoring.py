@@ -61,7 +61,7 @@ def restore(
     backup is corrupt; in both cases nothing is changed.
     """
     folder = find_backup(place)
-    record, home = read_backup_manifest(folder), platform.home.root.absolute()
+    manifest, home = read_backup_manifest(folder), platform.home.root.absolute()
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
     staging = home.with_name(f".{home.name}.restoring")
@@ -71,15 +71,15 @@ def restore(
         copy_and_verify(folder, staging, report)
         _keep_keys(home, staging)
         lost = _lost_changes(platform, staging, folder, carry_over) if home.exists() else []
-        former = _swap_home(home, staging, platform.clock.now())
+        previous_home = _swap_home(home, staging, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
     finally:
         shutil.rmtree(staging, ignore_errors=True)
-    return RestoreResult(folder, record, former, lost)
+    return RestoreResult(folder, manifest, previous_home, lost)
 
 
-_HINT = "Check the disk. If the home is a mounted disk, set TONDO_HOME to a folder on it."
+_HINT = "Check the disk. If the home is a mount point, set TONDO_HOME to a folder inside it."
 
 
 def backup_locations(platform: Platform) -> list[str]:
@@ -111,8 +111,8 @@ def copy_and_verify(folder: Path, staging: Path, report: ProgressCallback) -> No
         copy.parent.mkdir(parents=True, exist_ok=True)
         with suppress(FileNotFoundError):
             shutil.copy2(folder / HOME / path, copy)
-            with copy.open("rb") as opened:
-                if hashlib.file_digest(opened, "sha256").hexdigest() == digest:
+            with copy.open("rb") as file:
+                if hashlib.file_digest(file, "sha256").hexdigest() == digest:
                     continue
         raise DamagedData(
             f"{folder / HOME / path} differs from what was backed up", "Use another backup."
@@ -144,14 +144,14 @@ def _swap_home(home: Path, staging: Path, now: int) -> Path | None:
     if not home.exists() or not any(home.iterdir()):
         staging.rename(home)
         return None
-    former = home.with_name(f"{home.name}.before-{file_timestamp(now)}")
-    home.rename(former)
+    previous_home = home.with_name(f"{home.name}.before-{file_timestamp(now)}")
+    home.rename(previous_home)
     try:
         staging.rename(home)
     except OSError:
-        former.rename(home)
+        previous_home.rename(home)
         raise
-    return former
+    return previous_home
 
 
 def _lost_changes(
@@ -184,22 +184,22 @@ def report_row(what: str, name: str, change: str, at: int | None = None) -> Lost
 
 
 def _lost_resources(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    with current.catalog() as catalog, restored.catalog() as former:
-        for event in catalog.events(after=former.position()):
+    with current.catalog() as catalog, restored.catalog() as restored_catalog:
+        for event in catalog.events(after=restored_catalog.position()):
             yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
 def _lost_registry_entries(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    with current.gallery() as gallery, restored.gallery() as former:
-        for entry in cast(Audit, gallery).entries(after=cast(Audit, former).position()):
+    with current.gallery() as gallery, restored.gallery() as restored_gallery:
+        for entry in cast(Audit, gallery).entries(after=cast(Audit, restored_gallery).position()):
             yield report_row("model", entry.subject, entry.action, entry.at)
 
 
 def _lost_rows(current: Platform, restored: Platform) -> Iterator[LostChange]:
-    former = _row_counts(restored.home.lake)
+    restored_counts = _row_counts(restored.home.lake)
     for name, rows in _row_counts(current.home.lake).items():
-        if rows != former.get(name, 0):
-            yield report_row("table", name, f"{rows - former.get(name, 0):+,} rows")
+        if rows != restored_counts.get(name, 0):
+            yield report_row("table", name, f"{rows - restored_counts.get(name, 0):+,} rows")
 
 
 def _row_counts(lake: Path) -> Mapping[str, int]:
@@ -227,9 +227,9 @@ def _lost_events(current: Platform, restored: Platform) -> Iterator[LostChange]:
         yield report_row("stream", "all", advice)
     for stream in sorted(current.home.log.glob("*/partitions")):
         name = stream.parent.name
-        new = _event_count(current, name) - _event_count(restored, name)
-        if new:
-            yield report_row("stream", name, f"{new:+,} events")
+        lost_count = _event_count(current, name) - _event_count(restored, name)
+        if lost_count:
+            yield report_row("stream", name, f"{lost_count:+,} events")
 
 
 def _event_count(platform: Platform, stream: str) -> int:

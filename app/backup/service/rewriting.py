@@ -77,7 +77,7 @@ def _erase_in_folder(
     if not folder.is_dir():
         yield {"backup": location, "rows": None, "left": _UNREACHABLE}
         return
-    if (folder / BACKUP_MANIFEST).is_file():  # a restore names a single backup
+    if (folder / BACKUP_MANIFEST).is_file():  # a restore logs the path of a single backup
         folder = folder.parent
     if str(folder) != location and str(folder) in locations:
         return

@@ -62,11 +62,11 @@ class Standby:
         if stamps == self._stamps:
             return
         files = {p: c for p, c in self._copied.items() if self._stamps[p] == stamps.get(p)}
-        stored = self._storage.at(FILES).sizes()
+        remote_sizes = self._storage.at(FILES).sizes()
         with tempfile.TemporaryDirectory(prefix="tondo-standby-") as scratch:
             for path in stamps.keys() - files.keys():
-                with suppress(FileNotFoundError):  # it was removed a moment ago
-                    files[path] = self._copy(path, stored, Path(scratch) / "file")
+                with suppress(FileNotFoundError):  # the file was deleted after the scan
+                    files[path] = self._copy(path, remote_sizes, Path(scratch) / "file")
             now = self._platform.clock.now()
             write_backup_manifest(Path(scratch), BackupManifest(format_time(now), ()), files)
             upload_manifest(self._storage, file_timestamp(now), Path(scratch))
@@ -81,9 +81,9 @@ class Standby:
                 with suppress(FileNotFoundError):
                     yield path, _stamp(root / path)
 
-    def _copy(self, path: str, stored: Mapping[str, int], copy: Path) -> CopiedFile:
+    def _copy(self, path: str, remote_sizes: Mapping[str, int], copy: Path) -> CopiedFile:
         copied = copy_consistently(self._platform.home.root / path, path, copy)
-        if stored.get(copied.digest) != copy.stat().st_size:
+        if remote_sizes.get(copied.digest) != copy.stat().st_size:
             self._storage.upload(copy, f"{FILES}/{copied.digest}")
         copy.unlink()
         return copied
@@ -110,11 +110,13 @@ def take_over(home: Home, settings: Settings) -> str:
     with home_ownership_lock(home):
         if home.keys.exists() and not home.copied.exists():
             return ""
-        at = _fetch(home, settings)
+        timestamp = _fetch(home, settings)
         home.copied.unlink(missing_ok=True)
-    if at:
-        _log.warning("restored the home on this machine from the standby copy taken at %s", at)
-    return at
+    if timestamp:
+        _log.warning(
+            "restored the home on this machine from the standby copy taken at %s", timestamp
+        )
+    return timestamp
 
 
 def _fetch(home: Home, settings: Settings) -> str:

@@ -148,11 +148,11 @@ def remove_unneeded(storage: Storage) -> None:
     listings = [storage.read(f"{name}/{DIGESTS}") for name in list_remote_backups(storage)]
     if not all(listings):
         return
-    needed = {
+    referenced_digests = {
         digest for text in listings if text for digest in parse_digests(text.decode()).values()
     }
     for file in storage.at(FILES).found():
-        if file.base_name not in needed:
+        if file.base_name not in referenced_digests:
             storage.remove(f"{FILES}/{file.base_name}")
 
 
@@ -169,6 +169,8 @@ def _locate_backup(url: str) -> tuple[Storage, str]:
 
 
 def list_remote_backups(storage: Storage) -> list[str]:
-    """The names of all backups, oldest first."""
-    records = (file for file in storage.found() if file.base_name == BACKUP_MANIFEST and file.size)
-    return sorted(Path(file.path).parent.name for file in records)
+    """Lists the names of the backups in object storage, oldest first."""
+    manifests = (
+        file for file in storage.found() if file.base_name == BACKUP_MANIFEST and file.size
+    )
+    return sorted(Path(file.path).parent.name for file in manifests)

@@ -24,7 +24,9 @@ def transfer(platform: Platform, report: ProgressCallback, *, back: bool) -> Pat
     """
     settings = platform.settings
     if not settings.state.url:
-        raise BadInput("state.url and storage.url are not set", "Set both to the new servers.")
+        raise BadInput(
+            "state.url and storage.url are not set", "Set both to the URLs of the new servers."
+        )
     if platform.cluster() is not None:
         raise Conflict("the platform is running", "Stop it first: tondo down")
     local_settings = settings.model_copy(

@@ -57,7 +57,7 @@ def ingest(
     output: OutputOption = Output.table,
     written: Any = None,
 ) -> None:
-    """Load files into the lake table of a source.
+    """Load files into a source's lake table.
 
     Reads Parquet, Arrow, CSV, JSON and workbooks. `tondo features preview` shows how a file would
     be read.
@@ -83,7 +83,8 @@ def ingest(
 def materialize(
     view: Annotated[str, typer.Argument(help="The view to materialize.")],
     until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only rows available before this time.")
+        str | None,
+        typer.Option(metavar="TIME", help="Only load rows that were available before this time."),
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
@@ -112,10 +113,9 @@ def materialize(
 
 @app.command()
 def snapshot(output: OutputOption = Output.table) -> None:
-    """Save the features of tier 1 models for store outages.
+    """Save a fallback copy of the features that tier 1 models use.
 
-    Predictions fall back on them while the online store is down. A running platform does this once
-    a day.
+    Predictions use the copy while the online store is down. A running platform refreshes it daily.
     """
     result = current_client().snapshot()
     rows = [f"{each['view']}: {each['keys']:,} entities" for each in result]
@@ -124,12 +124,14 @@ def snapshot(output: OutputOption = Output.table) -> None:
 
 @app.command()
 def get(
-    service: Annotated[str, typer.Argument(help="A feature service.")],
+    service: Annotated[str, typer.Argument(help="The name of the feature service.")],
     key: Annotated[
-        list[str] | None, typer.Option(metavar="K=V", help="An entity key column.")
+        list[str] | None,
+        typer.Option(metavar="K=V", help="An entity key and its value. Repeatable."),
     ] = None,
     request: Annotated[
-        list[str] | None, typer.Option(metavar="K=V", help="A request field.")
+        list[str] | None,
+        typer.Option(metavar="K=V", help="A request field and its value. Repeatable."),
     ] = None,
     at: Annotated[
         str | None, typer.Option(metavar="TIME", help="Read the values as of this time.")
@@ -149,7 +151,7 @@ def get(
 
 @app.command()
 def check(
-    service: Annotated[str, typer.Argument(help="A feature service.")],
+    service: Annotated[str, typer.Argument(help="The name of the feature service.")],
     output: OutputOption = Output.table,
 ) -> None:
     """Compare served feature values with offline recomputation."""
@@ -169,7 +171,7 @@ def _values_text(data: OnlineValues) -> str:
 
 def _ingest_text(result: IngestResult) -> str:
     if result["nothingToDo"]:
-        return f"nothing to do: {result['table']} has these files already (--again forces them)"
+        return f"nothing to do: {result['table']} already contains these files (--again reloads)"
     rules = result.get("brokenRules", {})
     rejections = {
         "from the future": result["refused"] - sum(rules.values()),
@@ -183,10 +185,10 @@ def _ingest_text(result: IngestResult) -> str:
     replaced_note = f", replacing {result['replaced']:,}" if result.get("replaced") else ""
     skipped_note = f"; {result['known']:,} more were already loaded" if result.get("known") else ""
     skipped_note += (
-        f"; {result['duplicates']:,} more had a known id" if result.get("duplicates") else ""
+        f"; {result['duplicates']:,} more had a duplicate id" if result.get("duplicates") else ""
     )
     if skipped := result.get("skipped"):
-        skipped_note += f"; skipped {format_count(len(skipped), 'file')} with known content"
+        skipped_note += f"; skipped {format_count(len(skipped), 'file')} already loaded"
     rows = format_count(result["rows"], "row")
     return f"{rows} into {result['table']}{replaced_note}{rejected}{skipped_note}"
 

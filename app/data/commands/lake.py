@@ -1,4 +1,4 @@
-"""``tondo lake``: tables, their snapshots and their maintenance."""
+"""The ``tondo lake`` commands, which inspect and maintain tables."""
 
 from __future__ import annotations
 
@@ -63,9 +63,9 @@ def history(
 
 @app.command()
 def publish(output: OutputOption = Output.table) -> None:
-    """Publish the tables to your company's catalog, for Spark, Trino and other engines.
+    """Publish the tables to an external catalog for Spark, Trino and other engines.
 
-    A running platform updates them there every minute (setting lake.catalog).
+    The lake.catalog setting selects the catalog. A running platform publishes every minute.
     """
     columns: Columns[PublishedTable] = {
         "TABLE": lambda row: row["table"],
@@ -82,17 +82,21 @@ def publish(output: OutputOption = Output.table) -> None:
 
 @app.command()
 def maintain(
-    table: Annotated[str | None, typer.Argument(help="Only this table.")] = None,
+    table: Annotated[
+        str | None, typer.Argument(help="The table to maintain. Default: all tables.")
+    ] = None,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show what would be done; change nothing.")
+        bool, typer.Option("--dry-run", help="Show the changes without applying them.")
     ] = False,
     project: Annotated[
         Path | None,
-        typer.Option("--project", help="Read keep= from this project, not the applied sources."),
+        typer.Option(
+            "--project", help="Use this project's retention (keep=) instead of the applied values."
+        ),
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Merge small files and expire old snapshots.
+    """Compact small files and expire old snapshots.
 
     Tags the last snapshot of each day, and deletes rows that are older than the source's keep=. A
     running platform does this automatically (setting lake.maintain_s).

@@ -1,4 +1,4 @@
-"""``tondo features preview``."""
+"""The ``tondo features preview`` command."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ def preview(
     output: OutputOption = Output.table,
     written: Any = None,
 ) -> None:
-    """Show how a file would be read.
+    """Show how a file would be parsed.
 
-    Lists the columns with their types and first values, and explains any ambiguities. Without
-    --source, it suggests a schema and rules for the rows.
+    Lists the columns with their types and sample values, and explains any ambiguities. Without
+    --source, also suggests a schema and validation rules.
     """
     data = current_client().preview(file, source, limit=rows, project=project, **written)
     if output is not Output.table:

@@ -33,7 +33,7 @@ FeaturesOption = Annotated[
 
 
 class Unlabelled(StrEnum):
-    """What to do with a row whose label did not become known in time."""
+    """The policy for rows whose label did not arrive in time."""
 
     null = "null"
     drop = "drop"
@@ -47,7 +47,8 @@ _with_join_options = with_options(
     "rows",
     {
         "spine": Annotated[
-            Path | None, typer.Option(help="The rows to join: keys, time and any other columns.")
+            Path | None,
+            typer.Option(help="A file of rows to join, with entity keys and a time column."),
         ],
         "time": _string_option("The spine's time column. Default: event_time.", "COLUMN"),
         "inclusive": Annotated[
@@ -65,10 +66,10 @@ _with_join_options = with_options(
         ),
         "label": _string_option("Add this column as each row's label.", "SOURCE:COLUMN"),
         "within": _string_option(
-            "How long after a row its label may become known. Default: 7d.", "TIME"
+            "The maximum delay between a row and its label. Default: 7d.", "TIME"
         ),
         "label_on": _string_option(
-            "Columns that match labels to rows. Default: the keys.", "COLUMN,…"
+            "The columns to join labels on. Default: the entity keys.", "COLUMN,…"
         ),
         "label_id": _string_option(
             "Match labels by this request id column, and use the newest label.", "COLUMN"
@@ -100,7 +101,7 @@ def join(
     rows: Any = None,
     written: Any = None,
 ) -> None:
-    """Join rows with the features as of each row's time."""
+    """Add point-in-time correct feature values to rows."""
     result = current_client().write_join(
         rows.pop("spine", None), features, out, as_of=as_of, **rows, **written
     )
@@ -117,18 +118,20 @@ def create(
     split: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="NAME=FROM..UNTIL", help="A split by time; either end may be omitted."
+            metavar="NAME=FROM..UNTIL", help="Add a time-based split. FROM and UNTIL are optional."
         ),
     ] = None,
     share: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME=PERCENT", help="A split with this percentage of entities."),
+        typer.Option(
+            metavar="NAME=PERCENT", help="Add a split with this percentage of the entities."
+        ),
     ] = None,
     output: OutputOption = Output.table,
     rows: Any = None,
     written: Any = None,
 ) -> None:
-    """Create a training set that can be rebuilt.
+    """Create a reproducible training set.
 
     Joins rows as `tondo features join` does, and stores the result with its metadata.
     """
@@ -158,7 +161,7 @@ def list_sets(output: OutputOption = Output.table) -> None:
         "CREATED": lambda row: row["createdAt"],
         "ERASED": lambda row: "yes" if row["erased"] else "",
     }
-    show_list(current_client().sets(), columns, output, none="There are no training sets yet.")
+    show_list(current_client().sets(), columns, output, none="No training sets found.")
 
 
 IdArgument = Annotated[str, typer.Argument(help="The training set's id, or a unique prefix.")]

@@ -1,4 +1,4 @@
-"""``tondo features stats``, and feature statistics as a table with histograms."""
+"""The ``tondo features stats`` command and its table output."""
 
 from __future__ import annotations
 
@@ -31,12 +31,13 @@ _HEADER = ["FEATURE", "TYPE", "MISSING", "DISTINCT", "MIN", "MEDIAN", "MEAN", "M
 
 
 def stats(
-    view: Annotated[str, typer.Argument(help="A feature view.")],
+    view: Annotated[str, typer.Argument(help="The name of the feature view.")],
     since: Annotated[
-        str | None, typer.Option("--from", metavar="TIME", help="Only events from this time on.")
+        str | None,
+        typer.Option("--from", metavar="TIME", help="Only sample events at or after this time."),
     ] = None,
     until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only events before this time.")
+        str | None, typer.Option(metavar="TIME", help="Only sample events before this time.")
     ] = None,
     rows: Annotated[int, typer.Option(min=1, help="Sample at most this many events.")] = 50_000,
     output: OutputOption = Output.table,
@@ -55,8 +56,10 @@ def statistics_text(statistics: ComputedStatistics | LatestStatistics) -> str:
     )
     title = f"{format_count(statistics['rows'], 'event')} of {statistics['table']}"
     title += f", {span}" if statistics["rows"] else ""
-    old = "" if statistics.get("current", True) else "; the view's definition has changed since"
-    title = f"{title}; computed {format_short_time(statistics['at'])}{old}"
+    stale_note = (
+        "" if statistics.get("current", True) else "; the view's definition has changed since"
+    )
+    title = f"{title}; computed {format_short_time(statistics['at'])}{stale_note}"
     return "\n".join([title, *align_columns([_HEADER, *map(_cells, statistics["features"])])])
 
 
@@ -86,7 +89,7 @@ def _format_number(number: float | None, dtype: str) -> str:
 
 
 def _plot(feature: FeatureValueStatistics) -> str:
-    """A one-line histogram, the most frequent values, or the lengths of lists."""
+    """Summarizes a feature's distribution as a sparkline, top values or list lengths."""
     rows, parts = feature["rows"], []
     if feature["counts"]:
         parts.append(bars(feature["counts"]))
@@ -95,7 +98,7 @@ def _plot(feature: FeatureValueStatistics) -> str:
     parts += [
         f"{_format_value(v)} {_format_percent(n, rows)}" for v, n in (feature["frequent"] or [])[:3]
     ]
-    if items := feature.get("items"):  # statistics of earlier releases have none
+    if items := feature.get("items"):  # older releases did not store this field
         parts.append(f"items: {' to '.join(str(n) for n in dict.fromkeys(items))}")
     return ", ".join(parts)
 
@@ -107,6 +110,6 @@ def _format_value(value: str | bool) -> str:
 
 
 def bars(counts: Sequence[int]) -> str:
-    """One bar per count, scaled to the highest; a count of 0 is a space."""
-    top = max(counts)
-    return "".join(_BARS[-(-8 * count // top) - 1] if count else " " for count in counts)
+    """Renders counts as a sparkline. Zero counts are rendered as spaces."""
+    max_count = max(counts)
+    return "".join(_BARS[-(-8 * count // max_count) - 1] if count else " " for count in counts)

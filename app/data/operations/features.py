@@ -21,7 +21,10 @@ from tondo.features.system.progress import ProgressCallback
 
 
 class Values(BaseModel):
-    """A request for one entity's online features. ``text`` parses inputs from strings."""
+    """A request for one entity's online features.
+
+    If ``text`` is true, keys and request fields are parsed from strings.
+    """
 
     model_config = ConfigDict(extra="forbid")
 
@@ -34,7 +37,7 @@ class Values(BaseModel):
 
 
 class Sample(BaseModel):
-    """The period and the maximum number of events to sample for a view's statistics."""
+    """A request for a view's statistics, with the time range and the maximum sample size."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -58,8 +61,8 @@ def compute_statistics(
 ) -> ComputedStatistics:
     """Computes and stores statistics of a view's features."""
     with usage():
-        between = parse_optional_time(request.since), parse_optional_time(request.until)
-    return statistics.compute(platform, platform.library(), view, between, request.rows, advance)
+        time_range = parse_optional_time(request.since), parse_optional_time(request.until)
+    return statistics.compute(platform, platform.library(), view, time_range, request.rows, advance)
 
 
 @operation("POST", "/snapshots", Role.OPERATOR)
@@ -70,7 +73,7 @@ def take_snapshot(platform: Platform, advance: ProgressCallback) -> list[OutageS
 
 @operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
 def read_values(platform: Platform, who: Identity, request: Values) -> OnlineValues:
-    """Reads the online features of one entity: ``values`` and their ``states``."""
+    """Returns one entity's online feature values and the state of each value."""
     library = platform.library()
     with usage():
         timestamp = parse_optional_time(request.at)
@@ -94,5 +97,5 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
 
 @operation("GET", "/services/{service}/offline", Role.VIEWER)
 def offline_views(platform: Platform, service: str) -> list[str]:
-    """The views of a service that are not in the online store."""
+    """Lists the service's views that have not been materialized."""
     return online.unmaterialized_views(platform.online(), resolve(platform.library(), service))

@@ -81,23 +81,23 @@ class NewSet(Rows):
 def join(
     platform: Platform, who: Identity, request: Join, advance: ProgressCallback, out: NewFile
 ) -> JoinSummary:
-    """Joins rows with features as of their times; the result is a file."""
+    """Runs a point-in-time join and writes the result to a file."""
     with usage():
-        plan, rows = _plan_join(platform, who, request)
-    return retrieval.join(platform, plan, rows, Path(out), advance)
+        plan, options = _plan_join(platform, who, request)
+    return retrieval.join(platform, plan, options, Path(out), advance)
 
 
 @operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
 def create_set(
     platform: Platform, who: Identity, request: NewSet, advance: ProgressCallback
 ) -> CreatedTrainingSet:
-    """Joins rows into a stored training set, which can be rebuilt from its record."""
+    """Runs a point-in-time join and stores the result as a reproducible training set."""
     with usage():
         if request.as_of is not None:
             raise BadInput("a training set always uses the latest data", "Remove as_of.")
-        plan, rows = _plan_join(platform, who, request)
+        plan, options = _plan_join(platform, who, request)
         splits = _splits(tuple(plan.key_columns), request)
-    created = retrieval.create_set(platform, plan, rows, splits, advance)
+    created = retrieval.create_set(platform, plan, options, splits, advance)
     record_set_creator(platform, who, created["id"])
     return created
 
@@ -116,7 +116,7 @@ def _plan_join(
 ) -> tuple[ServicePlan, retrieval.JoinOptions]:
     library = library_for(platform, who, request.definitions)
     plan = plan_for(platform, who, library, request.features, is_applied=not request.definitions)
-    rows = retrieval.JoinOptions(
+    options = retrieval.JoinOptions(
         spine=_spine(request),
         time_column=request.time,
         inclusive=request.inclusive,
@@ -125,7 +125,7 @@ def _plan_join(
         as_of=None if request.as_of is None else read_as_of(request.as_of),
         format=request.written.format,
     )
-    return plan, rows
+    return plan, options
 
 
 def _label(
@@ -139,11 +139,11 @@ def _label(
             "unlabelled": request.unlabelled == "drop",
         }
         for option in (name for name, is_set in label_options.items() if is_set):
-            raise Usage(f"{option} needs a label", "Add --label SOURCE:COLUMN.")
+            raise Usage(f"{option} requires a label", "Add --label SOURCE:COLUMN.")
         return None
     if request.label_id and request.label_on and request.label_id != request.label_on:
         raise Usage(
-            "--label-on and --label-id name different columns",
+            "--label-on and --label-id specify different columns",
             "Use --label-on for the first label after each row, or --label-id for the newest one.",
         )
     ref = scope_to_caller(platform, who).resolve_label(request.label)
@@ -189,10 +189,10 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
             f"the split {duplicates[0]!r} has both a period and a share", "Remove one of them."
         )
     if not all(map(math.isfinite, request.shares.values())):
-        raise Usage("a share is not a number", "Use percentages, such as fit=80.")
+        raise Usage("split percentages must be finite numbers", "Use percentages, such as fit=80.")
     if len(request.shares) > 1 and math.isclose(sum(request.shares.values()), 1):
         percents = ", ".join(f"{name}={share * 100:g}" for name, share in request.shares.items())
-        raise Usage("the shares add up to 1, but they are percentages", f"Use {percents}.")
+        raise Usage("the shares add up to 1, but must be percentages", f"Use {percents}.")
     thousandths = {name: round(percent * 10) for name, percent in request.shares.items()}
     return {**periods, **entity_splits(keys, thousandths)}
 

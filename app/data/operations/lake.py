@@ -30,13 +30,15 @@ class Maintenance(BaseModel):
     model_config = ConfigDict(extra="forbid")
 
     table: str | None = None
-    dry_run: Annotated[bool, Field(alias="dryRun", description="Only show the changes.")] = False
+    dry_run: Annotated[
+        bool, Field(alias="dryRun", description="Report the changes without applying them.")
+    ] = False
     definitions: Definitions = []
 
 
 @operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN)
 def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
-    """The tables of the caller's projects, with their sizes and snapshots."""
+    """Lists the tables in the caller's projects, with their sizes and snapshot counts."""
     is_visible = table_filter(platform, who)
     return [row for row in lake.tables(platform) if is_visible(row["table"])]
 
@@ -59,7 +61,7 @@ def table_history(platform: Platform, who: Identity, table: str) -> list[TableSn
 def maintain(
     platform: Platform, who: Identity, request: Maintenance, advance: ProgressCallback
 ) -> list[MaintainedTable]:
-    """Merges small files and expires old snapshots, as a running platform does automatically."""
+    """Compacts small files and expires old snapshots. A running platform also does this."""
     library = library_for(platform, who, request.definitions)
     return lake.maintain(platform, library, request.table, request.dry_run, advance)
 

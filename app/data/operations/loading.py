@@ -30,7 +30,7 @@ class Preview(BaseModel):
     rows: str = file_field(description="The id of an uploaded file.")
     written: Written = Written()
     source: str | None = None
-    limit: Annotated[int, Field(ge=1, le=100, description="How many rows to show.")] = 3
+    limit: Annotated[int, Field(ge=1, le=100, description="The number of rows to show.")] = 3
     definitions: Definitions = []
 
 
@@ -71,8 +71,8 @@ def preview(
 def ingest(
     platform: Platform, who: Identity, source: str, request: Ingest, advance: ProgressCallback
 ) -> IngestResult:
-    """Loads rows into the lake table of a source."""
-    if request.definitions:  # they could name any table for the source
+    """Loads rows into a source's lake table."""
+    if request.definitions:  # custom definitions could point the source at any table
         require_role(who, Role.OPERATOR, EVERYWHERE)
     with usage():
         span = ALL_TIME if request.replace == "all" else None
@@ -83,7 +83,9 @@ def ingest(
                 "sync cannot be combined with replace, stream or again", "Pass only sync."
             )
         if span is not None and request.stream:
-            raise BadInput("a stream cannot replace rows", "Remove either stream or replace.")
+            raise BadInput(
+                "stream cannot be combined with replace", "Remove either stream or replace."
+            )
     return ingest_source(
         platform,
         library_for(platform, who, request.definitions),

@@ -1,1 +1,1 @@
-"""Results of the operations on feature data, training sets and the lake."""
+"""Result types for feature data, training set and lake operations."""

@@ -1,4 +1,4 @@
-"""Results of point-in-time joins, and training sets. Times are RFC 3339 in UTC."""
+"""Result types for joins and training sets. Timestamps are RFC 3339 in UTC."""
 
 from typing import Literal, NotRequired
 
@@ -6,7 +6,11 @@ from typing_extensions import TypedDict
 
 
 class JoinSummary(TypedDict):
-    """A finished join, with the snapshot of each table; ``asOf`` is null for the latest data."""
+    """A summary of a completed join.
+
+    ``snapshots`` maps each table to the snapshot that was read. ``asOf`` is null if the join used
+    the latest data.
+    """
 
     out: str
     rows: int
@@ -18,7 +22,7 @@ class JoinSummary(TypedDict):
 
 
 class SplitByEntity(TypedDict):
-    """The rows whose ``columns`` hash into the buckets ``[first, end)`` out of 1,000."""
+    """A hash split: selects rows whose ``columns`` hash to buckets ``[first, end)`` of 1,000."""
 
     columns: list[str]
     first: int
@@ -27,7 +31,7 @@ class SplitByEntity(TypedDict):
 
 
 SplitByTime = TypedDict("SplitByTime", {"from": str | None, "until": str | None})
-SplitByTime.__doc__ = "The rows in the period ``[from, until)``; null leaves that end open."
+SplitByTime.__doc__ = "A time split: selects rows in ``[from, until)``. Null means unbounded."
 
 
 class TrainingSetRecord(TypedDict):
@@ -50,7 +54,7 @@ class TrainingSetRecord(TypedDict):
 
 
 class CreatedTrainingSet(TrainingSetRecord):
-    """A new training set, with remarks on possible problems in its data."""
+    """A new training set's metadata, with any data quality warnings in ``remarks``."""
 
     remarks: list[str]
 

@@ -1,4 +1,4 @@
-"""Results of the operations on the lake's tables. Times are RFC 3339 in UTC."""
+"""Result types for lake operations. Timestamps are RFC 3339 in UTC."""
 
 from typing import NotRequired
 
@@ -18,7 +18,7 @@ class ListedTable(TypedDict):
 
 
 class TableSnapshot(TypedDict):
-    """A snapshot, with the size of the whole table at that time."""
+    """A table snapshot. The row, file and byte counts are totals for the table."""
 
     snapshot: int
     at: str
@@ -32,8 +32,9 @@ class TableSnapshot(TypedDict):
 class MaintainedTable(TypedDict):
     """A table's maintenance result. A dry run reports only ``tagged`` and ``snapshots``.
 
-    ``rows``, ``snapshots``, ``files`` and ``bytes`` count what was removed. ``compacted`` files
-    were merged ``into`` fewer. ``busy`` says why work was postponed, or is empty.
+    ``rows``, ``snapshots``, ``files`` and ``bytes`` are the amounts deleted. ``compacted`` and
+    ``into`` are the file counts before and after compaction. ``busy`` is the reason why maintenance
+    was postponed, if it was.
     """
 
     table: str

@@ -6,7 +6,10 @@ from typing_extensions import TypedDict
 
 
 class PreviewedColumn(TypedDict):
-    """A column with its first values; if its ``type`` is null, ``why`` gives the reason."""
+    """A column's type and sample values.
+
+    If the type could not be determined, ``type`` is null and ``why`` contains the reason.
+    """
 
     name: str
     type: str | None
@@ -26,10 +29,11 @@ class FilePreview(TypedDict):
 
 
 class IngestResult(TypedDict):
-    """The row counts of an ingestion, with the ``skipped`` files and ``ignored`` columns.
+    """The row counts, skipped files and ignored columns of an ingestion.
 
-    A direct load has ``known``, ``doubled`` and ``replaced``; a load through a stream has ``late``
-    and ``duplicates``. ``leftOut`` gives the reason for each ignored column.
+    ``known``, ``doubled`` and ``replaced`` are only set for direct loads. ``late`` and
+    ``duplicates`` are only set for stream loads. ``leftOut`` maps each ignored column to the
+    reason.
     """
 
     table: str

@@ -8,10 +8,11 @@ from tondo.serving.results import ServedProvenance
 
 
 class MaterializedVersion(TypedDict):
-    """A new online version of a view, with the rows available before ``cut`` (UTC µs).
+    """A view's new online version, built from the rows available before ``cut`` (UTC µs).
 
-    ``keys`` counts entities. ``earlierThan`` is the previous version if that had a later cut, and
-    ``leftOut`` counts the rows from files that became available after the cut.
+    ``keys`` is the number of entities. ``earlierThan`` is set to the previous version if that
+    version had a later cutoff. ``leftOut`` is the number of batch rows that were omitted because
+    they became available after the cutoff.
     """
 
     view: str
@@ -30,7 +31,10 @@ class MaterializeResult(MaterializedVersion):
 
 
 class OutageSnapshot(TypedDict):
-    """A fallback copy of a view's features for ``keys`` entities, as of ``cut`` (UTC µs)."""
+    """A fallback copy of a view's features for online store outages.
+
+    ``keys`` is the number of entities, and ``cut`` is the cutoff time in UTC µs.
+    """
 
     view: str
     cut: int
@@ -44,7 +48,10 @@ class OfflineRead(TypedDict):
 
 
 class OnlineValues(TypedDict):
-    """The features of one entity, by column; ``provenance`` and ``offline`` need ``explain``."""
+    """One entity's feature values and states, keyed by column name.
+
+    ``provenance`` and ``offline`` are only included if the request set ``explain``.
+    """
 
     values: dict[str, Any]
     states: dict[str, str]

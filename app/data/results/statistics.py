@@ -1,4 +1,4 @@
-"""Statistics of feature views. Times are RFC 3339 in UTC."""
+"""Result types for feature statistics. Timestamps are RFC 3339 in UTC."""
 
 from collections.abc import Sequence
 from typing import NotRequired
@@ -40,7 +40,10 @@ class _Statistics(TypedDict):
 
 
 class ComputedStatistics(_Statistics):
-    """Statistics of a sample of a view's events; ``start`` and ``until`` are null if it's empty."""
+    """Feature statistics computed from a sample of a view's events.
+
+    ``start`` and ``until`` are null if the sample is empty.
+    """
 
     view: str
     fingerprint: str

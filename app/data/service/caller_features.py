@@ -21,7 +21,7 @@ from tondo.features.definitions.resolution import service_of
 
 
 def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Library:
-    """Returns a library of the request's definitions, or else of the applied definitions."""
+    """Builds a library from the request's definitions, falling back to the applied ones."""
     if not definitions:
         return platform.library()
     resources = resolve_resources(platform, who, definitions)
@@ -50,6 +50,6 @@ def plan_for(
 
 def check_readable(catalog: Catalog, who: Identity, addresses: Iterable[str]) -> None:
     """Raises NotFound unless the caller can read all of the resources."""
-    reach = ChangePermissions(catalog.resources(*DEFINITIONS, "Project"))
-    if not all(who.may(role, project) for role, project in reach.reading(addresses)):
+    permissions = ChangePermissions(catalog.resources(*DEFINITIONS, "Project"))
+    if not all(who.may(role, project) for role, project in permissions.reading(addresses)):
         raise NotFound("resource not found")

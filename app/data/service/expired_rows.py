@@ -59,7 +59,7 @@ def expired_join_remarks(
 
 
 def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
-    """A remark if a view's values at a time (UTC µs) need deleted history."""
+    """Yields a warning if a view's values at time ``at`` (UTC µs) depend on expired rows."""
     if (cutoff := _cutoff(platform.lake(), view.source, None)) is not None:
         complete_from = _complete_from(view, cutoff)
         if names := [name for name, start in complete_from.items() if at < start]:
@@ -68,7 +68,7 @@ def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iter
 
 
 def _cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int | None:
-    """Returns the event time before which a snapshot (default: the latest) has expired rows."""
+    """Returns a snapshot's retention cutoff, or None if no rows have expired."""
     if source.at is not None or snapshot == 0 or source.table not in lake.tables():
         return None
     if (mark := lake.summary(source.table, snapshot).get(EXPIRED)) is not None:
@@ -76,7 +76,7 @@ def _cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int |
     if source.keep is None:
         return None
     cutoff = None
-    # Earlier releases left no mark. Their deletions are the replacements that loaded no file.
+    # Older releases did not record the cutoff. Infer it from replace commits that loaded no file.
     for commit in lake.history(source.table).snapshots:
         if commit.kind == "replace" and not commit.digest:
             cutoff = (commit.at - source.keep) // DAY * DAY
@@ -86,7 +86,7 @@ def _cutoff(lake: MaintainedLake, source: Source, snapshot: int | None) -> int |
 
 
 def _complete_from(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, int]:
-    """For each aggregation, the first query time at which it reads no event before the cutoff."""
+    """Maps each aggregation to the earliest query time that is unaffected by expired rows."""
     starts = {}
     for name, aggregation in view.aggregations.items():
         start = _NEVER  # possible once keep= has been removed from the source
@@ -106,5 +106,5 @@ def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
 
 def _remedy(source: Source, starts: Iterable[int]) -> str:
     if (start := max(starts)) < _NEVER:
-        return f"Values are complete for times from {format_time(start)} on."
+        return f"Values are complete from {format_time(start)} onward."
     return f"To restore the history, run: tondo features ingest {source.name} FILE --replace all"

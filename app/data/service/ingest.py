@@ -91,18 +91,18 @@ def ingest_source(
     ambiguous or the project's quota would be exceeded.
     """
     source = library.source(platform.called("Source", name))
-    needed = _required_columns(library, source)
+    required_columns = _required_columns(library, source)
     quota = StorageQuota.of_resource(platform, "Source", source.name)
     options: _LoadOptions = {
         "clock": platform.clock,
         "progress": advance,
         "future_tolerance": platform.settings.lake.future_tolerance_s * SECOND,
         "format": format,
-        "needed": needed,
+        "needed": required_columns,
     }
     with load_lock(quota):
         if stream:
-            return ingest_stream(platform, source, files, again, advance, format, needed)
+            return ingest_stream(platform, source, files, again, advance, format, required_columns)
         remarks: Sequence[str] = ()
         if sync and source.table in platform.tables():
             command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
@@ -111,7 +111,7 @@ def ingest_source(
             )
             span, again = ALL_TIME if action == "replace" else None, action == "update"
         if files:
-            quota.check_ingest(source, files, span, again, format=format, needed=needed)
+            quota.check_ingest(source, files, span, again, format=format, needed=required_columns)
         with id_lock(platform, source):
             if not files:
                 snapshot = platform.lake().describe(source.table).snapshot
@@ -157,8 +157,8 @@ def _prepare_sync(
         lake, source, files, options["format"], options["needed"]
     )
     lake.create(source_table(typed_source))
-    screen = RowValidator(typed_source, clock.now() + tolerance, tolerance)
-    plan = plan_sync(lake, screen, typed_files, command, has_keys=bool(_views(library, source)))
+    validator = RowValidator(typed_source, clock.now() + tolerance, tolerance)
+    plan = plan_sync(lake, validator, typed_files, command, has_keys=bool(_views(library, source)))
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
 
 
@@ -184,22 +184,24 @@ def _review_load(
     with lake.reading(source.table, report.snapshot):
         where = range_conditions(source, span) if span else ()
         read = added_rows(lake, source.table, previous, report.snapshot, where)
-        stored = with_table_schema(source, lake)
-        remarks = list(review(read, stored, views))
-        remarks += missing_ids(stored, lake, report.snapshot)
-        remarks += rule_constant_remarks(stored, read, report.broken_rules, lake)
+        typed_source = with_table_schema(source, lake)
+        remarks = list(review(read, typed_source, views))
+        remarks += missing_ids(typed_source, lake, report.snapshot)
+        remarks += rule_constant_remarks(typed_source, read, report.broken_rules, lake)
         remarks += _sharing_remarks(library, source)
         if not source.has_facts:
-            values = {n for v in views for each in v.aggregations.values() for n in each.columns()}
-            columns = [name for name in stored.given_columns if name in values]
-            remarks += missing_values(read, stored, columns, lake, report.snapshot)
-        # Views read only the latest of equal facts, so their copies do no harm.
+            aggregated_columns = {
+                n for v in views for each in v.aggregations.values() for n in each.columns()
+            }
+            columns = [name for name in typed_source.given_columns if name in aggregated_columns]
+            remarks += missing_values(read, typed_source, columns, lake, report.snapshot)
+        # Views only read the latest fact per key, so duplicate facts are harmless.
         if has_several_files and not (source.id_columns or again or (source.has_facts and views)):
-            remarks += overlap_remarks(read, stored)
-        flag = stored.before_image
+            remarks += overlap_remarks(read, typed_source)
+        flag = typed_source.before_image
         if flag and any(pc.any(rows[flag]).as_py() for rows in read([flag])):
             all_rows = added_rows(lake, source.table, None, report.snapshot)
-            remarks += before_image_remarks(all_rows, stored, views)
+            remarks += before_image_remarks(all_rows, typed_source, views)
         if not previous or span:
             return remarks
 
@@ -208,9 +210,9 @@ def _review_load(
 
         with lake.reading(source.table, previous):
             if source.has_facts:
-                remarks += stale_value_remarks(read, read_previous(), stored, views)
+                remarks += stale_value_remarks(read, read_previous(), typed_source, views)
             if not (source.event_id or again or report.doubled):
-                remarks += reload_remarks(read, read_previous, stored, views, report.rows)
+                remarks += reload_remarks(read, read_previous, typed_source, views, report.rows)
         return remarks
 
 
@@ -227,7 +229,7 @@ def _sharing_remarks(library: Library, source: Source) -> list[str]:
 
 
 def _required_columns(library: Library, source: Source) -> dict[str, DType | None]:
-    """Maps the columns that a source's views read to a type (entity keys) or None."""
+    """Returns the columns that a source's views read. Keys map to their type, others to None."""
     views = _views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
@@ -238,22 +240,22 @@ def _required_columns(library: Library, source: Source) -> dict[str, DType | Non
 def request_row(
     plan: ServicePlan, keys: Mapping[str, str], fields: Mapping[str, str]
 ) -> dict[str, Any]:
-    """Parses keys and request fields from text into the types of the plan."""
+    """Parses entity keys and request fields from strings into the plan's types."""
     parts = (
         ("entity key", keys, plan.key_columns),
         ("request field", fields, plan.request_columns),
     )
     row: dict[str, Any] = {}
-    for kind, texts, dtypes in parts:
-        _reject_unknown(kind, texts, dtypes, plan.name)
-        row |= {n: typed_value(n, t, dtypes[n]) for n, t in texts.items()}
+    for kind, raw_values, dtypes in parts:
+        _reject_unknown(kind, raw_values, dtypes, plan.name)
+        row |= {n: typed_value(n, t, dtypes[n]) for n, t in raw_values.items()}
     return row
 
 
 def validate_request_row(
     plan: ServicePlan, keys: Mapping[str, Any], fields: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Checks keys and request fields, given as Python values, against the types of the plan."""
+    """Validates the Python values of entity keys and request fields against the plan's types."""
     return {
         **_validate_fields("entity key", keys, plan.key_columns, plan.name),
         **_validate_fields("request field", fields, plan.request_columns, plan.name),
@@ -290,7 +292,7 @@ def _to_json_value(value: Any) -> Any:
 
 def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
     duplicate_warning = (
-        f"{report.doubled:,} of these rows were in {report.table} already and now count twice. "
+        f"{report.doubled:,} of these rows were already in {report.table} and now count twice. "
         "If they are the same events, set the source's event_id= to their id. If that column is "
         "new, also replace the stored rows, which have no id. To keep only the rows of these "
         f"files: tondo features ingest {source.name} FILE --replace all"
@@ -318,7 +320,7 @@ def _ingest_result(report: IngestReport, source: Source) -> IngestResult:
 
 
 def typed_value(name: str, text: str, dtype: str) -> Any:
-    """Parses the text of an entity key or request field into its declared type.
+    """Parses an entity key or request field from a string into its declared type.
 
     Lists are written in JSON: ``[0.5, 1]``.
     """

@@ -27,7 +27,7 @@ _EXCHANGE_RETENTION = 7 * DAY
 
 
 def tables(platform: Platform) -> list[ListedTable]:
-    """Every table of the lake with its size and number of snapshots."""
+    """Lists the lake's tables with their sizes and snapshot counts."""
     if not platform.has_lake:
         return []
     lake = platform.lake()
@@ -59,14 +59,14 @@ def maintain(
     is_trial: bool,
     advance: ProgressCallback,
 ) -> list[MaintainedTable]:
-    """Maintains one table or all of them, and returns what was done to each.
+    """Runs maintenance on one table or all tables, and returns a result per table.
 
-    A dry run changes nothing; it returns the tags to set and the number of snapshots to expire.
+    A dry run only reports the tags it would set and the number of snapshots it would expire.
     """
     if not platform.has_lake:
         return []
     lake, now = platform.lake(), platform.clock.now()
-    needed = needed_snapshots(platform) | counted_snapshots(platform)
+    pinned_snapshots = needed_snapshots(platform) | counted_snapshots(platform)
     if not is_trial:
         platform.clear_exchange(older_than=_EXCHANGE_RETENTION)
     if not is_trial and platform.cluster() is None and platform.home.spool.exists():
@@ -83,14 +83,20 @@ def maintain(
         advance(name, number, len(targets))
         rules = RetentionRules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
         if is_trial:
-            verdict = plan_retention(lake.history(name), rules.retention, needed, now)
+            retention_plan = plan_retention(
+                lake.history(name), rules.retention, pinned_snapshots, now
+            )
             results.append(
-                {"table": name, "tagged": sorted(verdict.tags), "snapshots": len(verdict.gone)}
+                {
+                    "table": name,
+                    "tagged": sorted(retention_plan.tags),
+                    "snapshots": len(retention_plan.gone),
+                }
             )
         else:
             results.append(
                 _maintenance_result(
-                    maintain_table(lake, name, rules, needed, now, lambda step: None)
+                    maintain_table(lake, name, rules, pinned_snapshots, now, lambda step: None)
                 )
             )
     if only is None and not is_trial:

@@ -1,4 +1,4 @@
-"""Runs large jobs on the cluster if it is up. Small jobs are faster in this process."""
+"""Runs large jobs on the cluster if it is running, and small jobs in-process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tondo.features.reading.files import data_files
 from tondo.features.system.progress import ProgressCallback
 
 LARGE_ROWS = 1_000_000
-"""The row count at which a job moves to the cluster."""
+"""The minimum row count for running a job on the cluster."""
 _ROW_BYTES = 100
 """The assumed row size, for estimating a row count from a file size."""
 
@@ -41,8 +41,8 @@ def ingest_files(
     connect(cluster)
     from tondo.features.on_ray import ingest_on_ray
 
-    is_here = bool(nodes_without_home(platform.home))  # where other nodes cannot read the files
-    return ingest_on_ray(platform.lake_location, source, files, is_here=is_here, **options)
+    read_locally = bool(nodes_without_home(platform.home))  # some nodes cannot read the files
+    return ingest_on_ray(platform.lake_location, source, files, is_here=read_locally, **options)
 
 
 def create_join(

@@ -1,4 +1,4 @@
-"""Serializes loads that must see each other's rows."""
+"""Locks that serialize concurrent loads for quota and uniqueness checks."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tondo.features.definitions.sources import Source
 
 @contextmanager
 def load_lock(quota: StorageQuota) -> Iterator[None]:
-    """Locks out the project's other loads. Hold it from the quota check until the commit."""
+    """Serializes a project's loads. Hold this lock from the quota check until the commit."""
     with _file_lock(quota.platform, quota.project) if quota.quotas else nullcontext():
         yield
 
 
 @contextmanager
 def id_lock(platform: Platform, source: Source) -> Iterator[None]:
-    """Waits for other loads into the table if they may have the same ids or unique values."""
+    """Serializes loads into a source's table if the source has event ids or unique columns."""
     with (
         _file_lock(platform, f"@{source.table}")
         if (source.event_id or source.unique_columns) and not source.at

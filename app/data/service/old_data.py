@@ -1,4 +1,4 @@
-"""Warns when a view is brought online with data that is too old for its windows."""
+"""Warns when a view is materialized from data that is older than its aggregation windows."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ def old_data_remarks(
 ) -> list[str]:
     """Warns if a view materialized at ``cut`` has features that are empty for every entity.
 
-    Skips views that only services with ``clock="replay"`` read, since their requests specify a
-    time.
+    The check is skipped if all of the view's services use ``clock="replay"``, because their
+    requests specify a timestamp.
     """
     clocks = {each.clock for each in library.services() if view.name in members_of(each)}
     if clocks == {"replay"}:
@@ -36,6 +36,6 @@ def old_data_remarks(
     ]
 
 
-def _format_age(length: int) -> str:
-    unit = HOUR if length >= HOUR else SECOND
-    return duration(length // unit * unit or length)
+def _format_age(age: int) -> str:
+    unit = HOUR if age >= HOUR else SECOND
+    return duration(age // unit * unit or age)

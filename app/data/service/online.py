@@ -83,9 +83,12 @@ def bring_online(
     return result
 
 
-def _views(defined: ActiveDefinitions, ref: str) -> list[FeatureView]:
+def _views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:
     name, _, fingerprint = ref.partition("@")
-    library, older_views = defined.library, [v for v in defined.retained_views() if v.name == name]
+    library, older_views = (
+        definitions.library,
+        [v for v in definitions.retained_views() if v.name == name],
+    )
     if not fingerprint:
         return [library.view(name), *older_views]
     library.meaning(name, fingerprint)
@@ -101,13 +104,11 @@ def _views(defined: ActiveDefinitions, ref: str) -> list[FeatureView]:
 def materialize(
     platform: Platform, view: FeatureView, cut: int, advance: ProgressCallback
 ) -> MaterializeResult:
-    """Materializes a view as a new online version; its stream's workers fill the heads first.
+    """Materializes a view as a new online version, after stream workers have built its heads.
 
-    The cut is never later than the stream appender's clock: an event in between would miss both
-    tail and head. Without a stream, ``earlierThan`` names the previous version if it had a later
-    cut. With a stream, ``leftOut`` counts the rows from files that became available only after the
-    cut; the next materialization includes them. Raises Conflict while another process materializes
-    the view.
+    The cutoff is capped at the stream's watermark. Otherwise, an event between the two would be
+    missing from both the tail and the head. See ``MaterializedVersion`` for the result's fields.
+    Raises Conflict if another process is materializing the view.
     """
     with materialization_lock(platform, view, "materialize") as scratch:
         return _materialize(platform, view, cut, advance, scratch)
@@ -187,7 +188,7 @@ def _materialize(
 
 
 def _ray_runner(cluster: Cluster, view: FeatureView, advance: ProgressCallback) -> Runner:
-    """Runs the tasks of a large materialization on the cluster."""
+    """Returns a runner that executes materialization tasks on the cluster."""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
 
@@ -195,9 +196,9 @@ def _ray_runner(cluster: Cluster, view: FeatureView, advance: ProgressCallback) 
 
 
 def views_to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
-    """The online views that need another materialization to include rows from files.
+    """Lists a streaming source's online views that must be rematerialized after a file load.
 
-    Their heads only follow the event log, so these rows would be silently missing.
+    Heads are only updated from the event log, so they do not include rows loaded from files.
     """
     if source.stream is None:
         return []
@@ -207,7 +208,7 @@ def views_to_materialize(platform: Platform, library: Library, source: Source) -
         try:
             return bool(store.versions(view_id(view)))
         except Unavailable:
-            return True  # unknown, so assume that it is
+            return True  # the store is down, so assume that the view is online
 
     views = (view for view in library.views() if view.source.name == source.name)
     return [view.name for view in views if is_online(view)]
@@ -234,7 +235,7 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
 def get_online(
     platform: Platform, plan: ServicePlan, row: Mapping[str, Any], q: int | None, explain: bool
 ) -> OnlineValues:
-    """Reads one row's online features, falling back to the lake for older times."""
+    """Reads one row's online features. Falls back to the lake for historical timestamps."""
     read_plan = plan if q is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if q is None else q
     reader = FeatureReader(read_plan, platform.online(), cache_us=0, clock=platform.clock)
@@ -255,7 +256,7 @@ def _online_values(shape: RequestShape, served: Served) -> OnlineValues:
 
 
 def unmaterialized_views(online: OnlineStore, plan: ServicePlan) -> list[str]:
-    """The names of the service's views without an online version; none if the store is down."""
+    """Lists a service's views that have no online version. Returns [] if the store is down."""
     store = online
     views = {view.view.name: view_id(view.view) for view in plan.views}
     with suppress(Unavailable):
@@ -264,7 +265,7 @@ def unmaterialized_views(online: OnlineStore, plan: ServicePlan) -> list[str]:
 
 
 def stale_service_remarks(platform: Platform, service: str) -> list[str]:
-    """Remarks on the online views of a service whose data is too old for their windows."""
+    """Returns warnings for a service's online views whose data is older than their windows."""
     library, store, remarks = platform.library(), platform.online(), list[str]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
         views = {view_id(each.view): each.view for each in resolve(library, service).views}
@@ -276,9 +277,9 @@ def stale_service_remarks(platform: Platform, service: str) -> list[str]:
 
 
 def land(platform: Platform, library: Library) -> dict[str, int]:
-    """Flushes the streams and the prediction log to the lake; returns rows by stream or table.
+    """Flushes the streams and the prediction log to the lake.
 
-    There is nothing to flush while the platform is down.
+    Returns the row count per stream or table. Does nothing if the platform is not running.
     """
     from tondo.serving.on_ray import flush_predictions, quiet
 
@@ -293,8 +294,8 @@ def land(platform: Platform, library: Library) -> dict[str, int]:
     calls = [running_actor(ray, name).commit.remote() for name in writers]
     calls += [running_actor(ray, name).land.remote() for name in workers]
     return {
-        n: _row_count(a)
-        for n, a in zip([*writers, *workers], wait_for_actors(ray, calls), strict=True)
+        n: _row_count(result)
+        for n, result in zip([*writers, *workers], wait_for_actors(ray, calls), strict=True)
     }
 
 
@@ -316,12 +317,12 @@ def wait_for_actors(ray: Any, calls: list[Any]) -> list[Any]:
 
 
 def _input_sources(source: Source) -> list[Source]:
-    """Returns the sources of a source's joined views, followed by the source itself."""
+    """Returns the upstream sources that a source joins with, followed by the source itself."""
     return [*dict.fromkeys(join.view.source for join in source.joined_views), source]
 
 
 def _land_stream(cluster: Cluster, source: Source) -> int | None:
-    """Lands the stream in the lake; returns the time (UTC µs) up to which it is complete."""
+    """Flushes a source's stream to the lake and returns its watermark (UTC µs)."""
     if source.stream is None:
         return None
     ray = connect(cluster)
@@ -330,9 +331,9 @@ def _land_stream(cluster: Cluster, source: Source) -> int | None:
         calls = [running_actor(ray, EVENTS).settled.remote(source.name)]
     else:
         calls = [worker.settled.remote() for worker in workers]
-    settled = min(wait_for_actors(ray, calls))
+    watermark = min(wait_for_actors(ray, calls))
     wait_for_actors(ray, [worker.land.remote() for worker in workers])
-    return int(settled)
+    return int(watermark)
 
 
 def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Version) -> None:
@@ -342,7 +343,7 @@ def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Versio
 
 
 def _local_processors(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
-    """A stream's processors in this process; none if no event was ever processed."""
+    """Yields in-process stream processors, unless the stream has never processed an event."""
     if source.stream is None:
         return
     offsets = (platform.snapshots(source.stream, p).offset() for p in range(source.partitions))
@@ -362,7 +363,7 @@ def _row_count(result: Mapping[str, Any] | int) -> int:
 
 
 def _has_all_views(plan: ServicePlan, served: Served) -> bool:
-    """Whether every view could be read; if not, all features of the view are errors."""
+    """Checks that every view was read. A failed read marks all of a view's features as errors."""
     states = defaultdict[str, set[str]](set)
     for output, state in zip(plan.outputs, served.states, strict=True):
         states[output.view].add(state)
@@ -378,33 +379,39 @@ def _read_offline(
     plan: ServicePlan,
     shape: RequestShape,
     row: Mapping[str, Any],
-    q: int,
+    query_time: int,
     explain: bool,
 ) -> OnlineValues:
-    """Computes from the lake what an online store materialized at time ``q`` would return."""
+    """Computes from the lake the values that would have been served at ``query_time``."""
     store = MemoryStore()
     snapshots = read_snapshots(plan, lake)
-    for version, cells in _tails(plan, lake, snapshots, row, q):
+    for version, cells in _tails(plan, lake, snapshots, row, query_time):
         store.write_tail(version, cells)
         store.publish(version)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
-    served = replace(reader.read([row], [q])[0], positions={}, tiers={})
+    served = replace(reader.read([row], [query_time])[0], positions={}, tiers={})
     result = _online_values(shape, served)
     if explain:
-        result["provenance"] = provenance(shape, served, q)
+        result["provenance"] = provenance(shape, served, query_time)
         result["offline"] = {"snapshots": dict(snapshots)}
     return result
 
 
 def _tails(
-    plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int], row: Mapping[str, Any], q: int
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    row: Mapping[str, Any],
+    query_time: int,
 ) -> Iterator[tuple[Version, list[Cell]]]:
-    """Yields each distinct view's version and the cells of the row's entities as of ``q``."""
+    """Yields each view's version and tail cells for the row's entities at ``query_time``."""
     roles = defaultdict[str, list[ViewPlan]](list)
     for role in plan.views:
         roles[view_id(role.view)].append(role)
     for name, views in roles.items():
         view, snapshot = views[0].view, snapshots[views[0].view.source.table]
         keys = {tuple(row[column] for column in role.key_columns) for role in views}
-        events = pa.concat_tables(entity_events(view, lake, snapshot, q, key) for key in keys)
-        yield Version(name, 1, q, 0, snapshot), list(tail_cells(view, events, q))
+        events = pa.concat_tables(
+            entity_events(view, lake, snapshot, query_time, key) for key in keys
+        )
+        yield Version(name, 1, query_time, 0, snapshot), list(tail_cells(view, events, query_time))

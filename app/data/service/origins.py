@@ -1,4 +1,4 @@
-"""Records which table the rows of a training set, a run or batch predictions were copied from.
+"""Tracks the source tables of training sets, runs and batch predictions.
 
 Erasure needs this to find the copies, and it cannot be derived from the definitions.
 """
@@ -23,10 +23,10 @@ _ORIGIN = "origin."
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The table that rows were copied from ("" for a file), and the model they were copied for.
+    """The lineage of copied rows: their source table and the model family that uses them.
 
-    ``columns`` maps the columns of the copy to those of the table. Batch predictions leave it
-    empty, because they copy all columns.
+    ``table`` is empty if the rows came from a file. ``columns`` maps the copy's column names to the
+    table's. It is empty for batch predictions, which copy all columns.
     """
 
     table: str = ""
@@ -39,7 +39,7 @@ class Origin:
 
     @property
     def name(self) -> str:
-        """A name derived from the origin's content, since a copy can have several origins."""
+        """A content-based name that distinguishes multiple origins of the same copy."""
         text = orjson.dumps(self.data(), option=orjson.OPT_SORT_KEYS)
         return f"{_ORIGIN}{hashlib.sha256(text).hexdigest()[:12]}"
 
@@ -47,13 +47,16 @@ class Origin:
 def record_origin(folder: Path, origin: Origin) -> None:
     """Adds an origin to the folder of a training set or run."""
     path = folder / f"{origin.name}.json"
-    # Others may record the same origin at the same time.
+    # Other processes may record the same origin concurrently.
     with atomic_write(path, unique_temporary(path)) as temporary:
         temporary.write_bytes(orjson.dumps(origin.data()))
 
 
 def read_origins(folder: Path) -> list[Origin]:
-    """The origins of a training set or run; earlier releases recorded none. Raises DamagedData."""
+    """Reads the origins of a training set or run.
+
+    Returns an empty list for data from older releases. Raises DamagedData if a file is corrupt.
+    """
     origins = []
     for path in sorted(folder.glob(f"{_ORIGIN}*.json")):
         try:
@@ -69,7 +72,7 @@ def origin_mark(origin: Origin) -> dict[str, str]:
 
 
 def marked_origins(summary: Mapping[str, str]) -> list[Origin]:
-    """The origins in the summary of a table."""
+    """Decodes the origins stored in a table's snapshot summary."""
     marks = (
         text for key, text in sorted(summary.items()) if key.startswith(f"{MARK_PREFIX}{_ORIGIN}")
     )
@@ -78,5 +81,5 @@ def marked_origins(summary: Mapping[str, str]) -> list[Origin]:
 
 
 def creator_projects(folder: Path) -> set[str]:
-    """The projects that created a training set with ``tondo sets create``."""
+    """Returns the projects that created a training set with ``tondo sets create``."""
     return {path.name.removeprefix(CREATOR_PREFIX) for path in folder.glob(f"{CREATOR_PREFIX}*")}

@@ -1,4 +1,4 @@
-"""Daily snapshots of the features of tier 1 models, used while the online store is down."""
+"""Daily feature snapshots that tier 1 models fall back to if the online store is down."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def take_snapshots(
 
 
 def is_due(platform: Platform, library: Library) -> bool:
-    """Whether a view that tier 1 models read has no snapshot from the last day."""
+    """Checks whether any tier 1 view's snapshot is missing or more than a day old."""
     store = platform.outage_store()
     if store is None:
         return False
@@ -55,7 +55,7 @@ def is_due(platform: Platform, library: Library) -> bool:
 
 
 def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, FeatureView]:
-    """The views of tier 1 models, without those whose table does not exist yet."""
+    """Returns the views that tier 1 models use, skipping views whose table does not exist yet."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list()]
     views = {
@@ -68,22 +68,24 @@ def _views_to_snapshot(platform: Platform, library: Library) -> Mapping[str, Fea
 
 
 def _older_trained_views(
-    defined: ActiveDefinitions, resources: Iterable[Resource]
+    definitions: ActiveDefinitions, resources: Iterable[Resource]
 ) -> Mapping[str, FeatureView]:
     """Returns the older view definitions that deployed tier 1 models were trained on."""
     resources = list(resources)
-    critical = {policy.family for policy in policies_of(resources) if policy.tier == 1}
-    deployed = (r for r in resources if r.kind == "Deployment" and r.spec["family"] in critical)
-    addresses = {resource.address for resource in deployed}
+    tier_1_families = {policy.family for policy in policies_of(resources) if policy.tier == 1}
+    deployments = (
+        r for r in resources if r.kind == "Deployment" and r.spec["family"] in tier_1_families
+    )
+    addresses = {resource.address for resource in deployments}
     return {
         view_id(view): view
-        for view in defined.retained_views()
-        if not addresses.isdisjoint(defined.readers[view.fingerprint])
+        for view in definitions.retained_views()
+        if not addresses.isdisjoint(definitions.readers[view.fingerprint])
     }
 
 
 def tier_1_views(resources: Iterable[Resource], library: Library) -> Mapping[str, FeatureView]:
-    """The views that deployed tier 1 models read, by their names in an online store."""
+    """Returns the views that deployed tier 1 models use, keyed by online view id."""
     resources = list(resources)
     services = {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
     families = {policy.family for policy in policies_of(resources) if policy.tier == 1}

@@ -15,16 +15,16 @@ from tondo.serving.prediction_logs.buffer import family_table
 
 @dataclass(frozen=True, slots=True)
 class LakePredictions:
-    """Implements PredictionTable: one lake table per model family, created with its first batch.
+    """A PredictionTable that stores each model family's predictions in a lake table.
 
-    Versions with other features have other columns, and get a separate table with a name that is
-    derived from its columns.
+    The table is created on first write. Model versions with a different feature schema are written
+    to a separate table, whose name includes a hash of the schema.
     """
 
     lake: Lake
 
     def has(self, table: str, digest: str) -> bool:
-        """Whether one of the family's tables already has the batch."""
+        """Checks whether the batch with this digest is already in one of the family's tables."""
         for name in tables_of(self.lake, table):
             with suppress(NotFound):
                 if digest in self.lake.describe(name).digests:
@@ -32,17 +32,17 @@ class LakePredictions:
         return False
 
     def append(self, table: str, records: pa.Table, digest: str) -> None:
-        """Appends a batch under its digest."""
+        """Appends a batch and records its digest for deduplication."""
         name = self._table_for_schema(table, records.schema)
         self.lake.append(name, records, digest=digest)
 
     def _table_for_schema(self, table: str, schema: pa.Schema) -> str:
         """Finds or creates a table with exactly this schema, so nulls never mean absent columns."""
         try:
-            fits = _columns(self.lake.describe(table).schema) == _columns(schema)
+            schema_matches = _columns(self.lake.describe(table).schema) == _columns(schema)
         except NotFound:
-            fits = True
-        if not fits:
+            schema_matches = True
+        if not schema_matches:
             columns = schema.remove_metadata().to_string()
             table = f"{table}_v{hashlib.sha256(columns.encode()).hexdigest()[:8]}"
         self.lake.create(TableSpec(table, schema))

@@ -20,7 +20,7 @@ from tondo.features.reading.preview import preview, suggested_rules, suggested_s
 def preview_file(
     platform: Platform, path: Path, format: Format, source: Source | None = None, rows: int = 3
 ) -> FilePreview:
-    """Previews a file, or the first file of a folder, for a source or with a suggested schema."""
+    """Previews a file, or a folder's first file. Suggests a schema if no source provides one."""
     files = data_files([path])
     schema = None
     if source is not None:
@@ -48,7 +48,7 @@ def preview_file(
 
 
 def _value(value: Any) -> Any:
-    """Converts a value to JSON-able data, with times in UTC."""
+    """Makes a value JSON-serializable. Timestamps are formatted in UTC."""
     if isinstance(value, datetime) and value.tzinfo is not None:
         return format_time(micros(value))
     return value if isinstance(value, bool | float | int | list | str | None) else str(value)

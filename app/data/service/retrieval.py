@@ -1,4 +1,4 @@
-"""Point-in-time joins with or without a spine, labels, and training sets."""
+"""Runs point-in-time joins, attaches labels and manages training sets."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ from tondo.features.values.naming import did_you_mean, is_lake_table
 class JoinOptions:
     """The inputs of a join: a spine (a file or a range of dates) and an optional label.
 
-    ``drop`` removes rows whose label did not become known in time. ``as_of`` (UTC µs) reads every
+    ``drop`` removes rows whose label did not arrive in time. ``as_of`` (UTC µs) reads every
     table as it was at that time. ``format`` holds the parsing options.
     """
 
@@ -77,13 +77,15 @@ def join(
     out: Path,
     advance: ProgressCallback,
 ) -> JoinSummary:
-    """Joins rows; the result is the same on the cluster and in this process."""
+    """Runs a point-in-time join, locally or on the cluster, and writes the result to ``out``."""
     check_output(out)
-    run = create_join(platform, advance, options.as_of)
+    run_join = create_join(platform, advance, options.as_of)
     remarks = Remarks()
     with scratch_beside(out) as folder:
         spine, label_snapshots = _spine(platform, plan, options, folder, advance, remarks)
-        report = run(plan, spine, out, time_column=options.time_column, inclusive=options.inclusive)
+        report = run_join(
+            plan, spine, out, time_column=options.time_column, inclusive=options.inclusive
+        )
         snapshots = {**label_snapshots, **report.snapshots}
         result_remarks = list(_join_remarks(platform, plan, options, spine, out, snapshots))
     return {
@@ -130,14 +132,20 @@ def _spine(
     advance: ProgressCallback,
     remarks: Remarks,
 ) -> tuple[Path, Mapping[str, int]]:
-    """The rows to join, with their label, and the snapshots that were read for the label."""
+    """Builds the labeled spine. Returns its path and the snapshots used for the label."""
     spine, lake = options.spine, platform.lake()
     if isinstance(spine, DateRange):
         advance("find entities", 0, 0)
         snapshots = None if options.as_of is None else snapshots_as_of(plan, lake, options.as_of)
-        dated = folder / "dated.parquet"
+        dated_path = folder / "dated.parquet"
         spine = write_dated_spine(
-            plan, lake, spine, dated, options.time_column, snapshots, inclusive=options.inclusive
+            plan,
+            lake,
+            spine,
+            dated_path,
+            options.time_column,
+            snapshots,
+            inclusive=options.inclusive,
         )
     else:
         full_plan = plan if options.label is None else with_label(plan, options.label)
@@ -145,30 +153,31 @@ def _spine(
         spine = typed_file(full_plan, spine, options.time_column, options.format, out, remarks)
     if options.label is None:
         return spine, {}
-    labelled = folder / "spine.parquet"
+    labeled_path = folder / "spine.parquet"
     report = write_labeled_spine(
         plan,
         options.label,
         spine,
-        labelled,
+        labeled_path,
         create_join(platform, advance, options.as_of),
         time_column=options.time_column,
         inclusive=options.inclusive,
         drop=options.drop,
     )
-    return labelled, report.snapshots
+    return labeled_path, report.snapshots
 
 
 def label_of(
     library: Library, plan: ServicePlan, ref: str, horizon: int, on: tuple[str, ...], is_id: bool
 ) -> Label:
-    """The label ``source:column``, matched on the columns ``on`` (default: the plan's keys).
+    """Resolves a ``source:column`` reference to a label.
 
-    Raises BadInput if the source has none of those keys.
+    ``on`` lists the join columns, and defaults to the plan's entity keys. Raises BadInput if the
+    source contains none of those keys.
     """
     name, colon, column = ref.partition(":")
     if not (name and colon and column):
-        raise BadInput(f"{ref!r} is not a label", "Use the format source:column.")
+        raise BadInput(f"{ref!r} is not a label reference", "Use the format source:column.")
     source = library.source(name)
     on = on or tuple(key for key in plan.key_columns if key in source.columns)
     if not on:
@@ -186,7 +195,7 @@ def create_set(
     splits: Mapping[str, Split],
     advance: ProgressCallback,
 ) -> CreatedTrainingSet:
-    """Joins rows into a stored training set with its record."""
+    """Runs a point-in-time join and stores the result as a training set."""
     lake, folder = platform.lake(), platform.home.training_sets
     with staging_folder(folder) as scratch:
         remarks = Remarks()
@@ -222,37 +231,39 @@ def _join_remarks(
     plan: ServicePlan,
     options: JoinOptions,
     spine: Path,
-    joined: Path,
+    result_path: Path,
     snapshots: Mapping[str, int],
 ) -> Iterator[str]:
     """Yields warnings about potentially misleading join results."""
     if options.as_of is not None:
-        empty = [table for table, id in snapshots.items() if not id and is_lake_table(table)]
+        empty_tables = [table for table, id in snapshots.items() if not id and is_lake_table(table)]
         yield from (
-            f"{table} was not loaded yet at {format_time(options.as_of)}." for table in empty
+            f"{table} was not loaded yet at {format_time(options.as_of)}." for table in empty_tables
         )
     string_keys = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
     if string_keys and not isinstance(options.spine, DateRange):
-        keys = (batch.select(string_keys) for batch in result_batches(joined, string_keys))
+        keys = (batch.select(string_keys) for batch in result_batches(result_path, string_keys))
         yield from key_spelling_remarks(keys, "the spine")
     if isinstance(options.spine, DateRange) and all(v.view.source.has_facts for v in plan.views):
         yield (
-            "These sources have no event times, so every entity of their first load has a row at "
-            "every time, even before it existed. Add a view of events, or pass the rows to join."
+            "These sources have no event times, so each entity in their first load gets a row at "
+            "every timestamp, even before it existed. Add an event-based view, or pass a spine."
         )
-    yield from empty_feature_remarks(plan, joined)
-    yield from join_constant_remarks(plan, joined, platform.lake(), snapshots)
+    yield from empty_feature_remarks(plan, result_path)
+    yield from join_constant_remarks(plan, result_path, platform.lake(), snapshots)
     if options.label is not None:
-        yield from label_remarks(options.label, joined, platform.lake(), snapshots)
+        yield from label_remarks(options.label, result_path, platform.lake(), snapshots)
         if not options.inclusive:
             snapshot = snapshots[options.label.source.table]
             yield from horizon_remarks(options.label, platform.lake(), snapshot)
         elif not options.label.is_id:
-            yield "With --inclusive, events at a row's own time are features, and never its label."
+            yield "With --inclusive, events at exactly a row's time count as features, not labels."
     labels = None if options.label is None else options.label.source
     yield from expired_join_remarks(platform, plan, spine, options.time_column, snapshots, labels)
-    labelled = plan if options.label is None else with_label(plan, options.label)
-    yield from stored_remarks((each.view for each in labelled.views), platform.lake(), snapshots)
+    labeled_plan = plan if options.label is None else with_label(plan, options.label)
+    yield from stored_remarks(
+        (each.view for each in labeled_plan.views), platform.lake(), snapshots
+    )
 
 
 def _origin_of(label: Label | None) -> Origin:
@@ -264,7 +275,7 @@ def _origin_of(label: Label | None) -> Origin:
 
 
 def list_sets(home: Home) -> list[TrainingSetRecord]:
-    """All training sets, newest first."""
+    """Lists all training sets, newest first."""
     return [training_set_record(training_set) for training_set in training_sets(home.training_sets)]
 
 
@@ -285,7 +296,7 @@ def rebuild_set(
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set, into ``out`` if given, and compares it with the original.
 
-    The ``outcome`` is ``bit-equal``, ``erased``, ``gone`` (a snapshot or table) or ``different``.
+    The ``answer`` field is ``bit-equal``, ``erased``, ``gone`` (missing input) or ``different``.
     """
     training_set = find_set(platform.home, id)
     scratch = staging_folder(platform.home.training_sets) if out is None else scratch_beside(out)
@@ -307,7 +318,7 @@ def rebuild_set(
 
 
 def training_set_record(training_set: TrainingSet) -> TrainingSetRecord:
-    """A training set's record as JSON-able data."""
+    """Returns a training set's metadata in JSON-serializable form."""
     record: TrainingSetRecord = {
         "id": training_set.id,
         "service": training_set.service,
@@ -338,5 +349,5 @@ def _split_data(split: Split) -> SplitByEntity | SplitByTime:
         if split.seed:
             data["seed"] = split.seed
         return data
-    start, end = (None if moment is None else format_time(moment) for moment in split)
+    start, end = (None if timestamp is None else format_time(timestamp) for timestamp in split)
     return {"from": start, "until": end}

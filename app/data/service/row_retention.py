@@ -1,4 +1,4 @@
-"""Row retention for lake tables: the longest period that any of a table's projects needs."""
+"""Computes row retention for lake tables. Shared tables use the longest period required."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
 class RetentionLimit(NamedTuple):
-    """Rows are kept until ``keep`` µs after the time in ``column``; None means forever."""
+    """A retention period: rows expire ``keep`` µs after ``column``, or never if it is None."""
 
     column: str = ""
     keep: int | None = None
@@ -68,7 +68,7 @@ def _limit(source: Source) -> RetentionLimit:
 
 
 def _longest(limits: list[RetentionLimit]) -> RetentionLimit:
-    times = [limit.keep for limit in limits if limit.keep is not None]
-    if len(times) < len(limits) or len({limit.column for limit in limits}) != 1:
+    periods = [limit.keep for limit in limits if limit.keep is not None]
+    if len(periods) < len(limits) or len({limit.column for limit in limits}) != 1:
         return RetentionLimit()
-    return RetentionLimit(limits[0].column, max(times))
+    return RetentionLimit(limits[0].column, max(periods))

@@ -32,14 +32,14 @@ Version = tuple[str, int]
 NOT_SHADOW = Condition("arm", "!=", SHADOW)
 """Selects the predictions that were returned to a client, excluding shadow traffic."""
 _RECOMPUTABLE = pa.array(["none", "stale"])
-"""Substitutes whose values can be recomputed: a stale value is correct for its position."""
+"""The fallback kinds that can be verified. A stale value is still correct for its position."""
 MOST_ROWS = 200_000
 """Logs with more rows than this are sampled evenly over time."""
 _SAMPLE_SLICES = 50
 
 
 def served_versions(lake: Lake, service: str) -> list[Version]:
-    """The model versions that used a service's features, sorted."""
+    """Returns a sorted list of the model versions that used a service's features."""
     versions: set[Version] = set()
     names = [service, *(f"{service}.{side}" for side in SIDES)]
     for table in _logs(lake):
@@ -60,7 +60,7 @@ def may_have_served(lake: MaintainedLake, family: str) -> Callable[[int], bool]:
 def load_version_plan(
     store: ArtifactStore, gallery: Gallery, version: Version
 ) -> ServicePlan | None:
-    """The feature plan that a version was trained on; None if its package is missing."""
+    """Loads a model version's feature plan. Returns None if its package is missing."""
     package = load_version_package(store, gallery, version)
     return None if package is None else package.plan
 
@@ -68,7 +68,7 @@ def load_version_plan(
 def load_version_plans(
     store: ArtifactStore, gallery: Gallery, version: Version
 ) -> list[ServicePlan]:
-    """The feature plans of a version and of its parts; none if its package is missing."""
+    """Loads the feature plans of a version and its submodels, or [] if the package is missing."""
     package = load_version_package(store, gallery, version)
     if package is None:
         return []
@@ -81,7 +81,7 @@ def load_version_plans(
 def load_version_package(
     store: ArtifactStore, gallery: Gallery, version: Version
 ) -> Package | None:
-    """The package of a version, or None if it is missing."""
+    """Loads a model version's package. Returns None if it is missing."""
     try:
         digest = gallery.get(*version).digest
         return load_package(store.path(digest), digest)
@@ -92,7 +92,7 @@ def load_version_package(
 def logged_rows(
     lake: MaintainedLake, plan: ServicePlan, versions: Collection[Version]
 ) -> LoggedRows | None:
-    """Returns a service's logged rows that these versions served, or None.
+    """Reads the prediction log rows for a service and model versions, or None if none match.
 
     Large logs are sampled evenly over time.
     """
@@ -193,7 +193,7 @@ def as_logged(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
 
 
 def spine_of(rows: pa.Table, plan: ServicePlan) -> pa.Table:
-    """The entity keys, request fields and time of each logged row."""
+    """Builds a spine from the entity keys, request fields and timestamps of logged rows."""
     entities = [orjson.loads(text) for text in rows.column("entities").to_pylist()]
     requests = [orjson.loads(text) for text in rows.column("request").to_pylist()]
     columns = {name: _column(entities, name, dtype) for name, dtype in plan.key_columns.items()}
@@ -216,13 +216,13 @@ def _position(data: Mapping[str, Any] | None) -> Position:
 
 
 def _checkable_mask(rows: pa.Table, index: int) -> Any:
-    computed = pc.not_equal(pc.list_element(rows.column("states"), index), "error")
+    is_valid = pc.not_equal(pc.list_element(rows.column("states"), index), "error")
     is_recomputable = pc.is_in(pc.list_element(rows.column("substitutes"), index), _RECOMPUTABLE)
-    return np.asarray(pc.and_(computed, is_recomputable).to_numpy())
+    return np.asarray(pc.and_(is_valid, is_recomputable).to_numpy())
 
 
 FamilyFilter = Callable[[str], bool]
-"""Tells whether a caller can see a model family."""
+"""A predicate for whether a model family is visible to the caller."""
 
 
 def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
@@ -242,7 +242,7 @@ def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None)
 
 
 def request_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """The ids of logged rows: ``id`` for a request's first row, then ``id/1`` and so on."""
+    """Returns an id per logged row: ``id`` for a request's first row, then ``id/1`` and so on."""
     ids, number = rows.column("request_id"), rows.column("row")
-    numbered = pc.binary_join_element_wise(ids, number.cast(pa.string()), "/")
-    return pc.if_else(pc.equal(number, 0), ids, numbered)
+    suffixed_ids = pc.binary_join_element_wise(ids, number.cast(pa.string()), "/")
+    return pc.if_else(pc.equal(number, 0), ids, suffixed_ids)

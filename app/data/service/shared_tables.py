@@ -13,7 +13,7 @@ from tondo.features.definitions.views import FeatureView
 def other_readers(platform: Platform, source: Source) -> dict[str, str]:
     """Maps each column of a source's table to the other sources and views that read it.
 
-    A source without a schema reads the columns that it and its views name.
+    For a source without a schema, only the columns referenced by the source or its views count.
     """
     readers = defaultdict[str, set[str]](set)
     with platform.catalog() as catalog:

@@ -1,4 +1,4 @@
-"""Statistics of feature views: computed from the lake and stored in one file per view."""
+"""Computes feature statistics from the lake and stores them in one file per view."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def compute(
 ) -> ComputedStatistics:
     """Computes and stores a view's statistics, replacing earlier ones. Raises NotFound."""
     view = library.view(platform.called(VIEW, view)).name
-    advance("joining a sample of its events", 0, 1)
+    advance("joining sampled events", 0, 1)
     plan = resolve(library, f"{view}:*")
     stats = view_statistics(plan, platform.lake(), platform.clock.now(), between=between, rows=rows)
     data: ComputedStatistics = {
@@ -71,7 +71,7 @@ def _feature_data(stats: FeatureStatistics) -> FeatureValueStatistics:
 
 
 def load_statistics(home: Home, view: str) -> ComputedStatistics | None:
-    """The stored statistics, or None. Raises DamagedData."""
+    """Loads a view's stored statistics, if any. Raises DamagedData if the file is corrupt."""
     path = home.statistics / f"{view}.json"
     if not path.exists():
         return None
@@ -88,9 +88,9 @@ def load_statistics(home: Home, view: str) -> ComputedStatistics | None:
 def latest_statistics(
     home: Home, view: str, fingerprint: str, feature: str | None
 ) -> LatestStatistics | None:
-    """The stored statistics of a view or of one of its features, or None.
+    """Returns a view's stored statistics, if any, optionally filtered to one feature.
 
-    They are ``current`` if they were computed for the definition with this ``fingerprint``.
+    ``current`` is true if they were computed for the definition with this ``fingerprint``.
     """
     stats = load_statistics(home, view)
     if stats is None:

@@ -50,8 +50,9 @@ def ingest_stream(
 ) -> IngestResult:
     """Appends files to the source's event log and waits until their rows are in the lake.
 
-    The cluster's workers process them if it is up, else this process does. Raises BadInput for a
-    source without a stream, Conflict if the quota is exceeded, and the errors of ``append_files``.
+    The events are processed on the cluster if it is running, and in-process otherwise. Raises
+    BadInput if the source has no stream, and Conflict if the quota is exceeded. Errors from
+    ``append_files`` propagate.
     """
     from tondo.features.stream.intake import append_files
 
@@ -95,12 +96,12 @@ def ingest_stream(
 
 
 def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[str]:
-    """Remarks on rows that share an event id but differ. The log itself only compares ids."""
+    """Yields warnings for rows that have the same event id but different values."""
     if not source.id_columns:
         return
 
     def read(columns: Sequence[str] = ()) -> Iterator[pa.Table]:
-        copies = (replace(file, remarks=Remarks()) for file in files)  # or they would count twice
+        copies = (replace(file, remarks=Remarks()) for file in files)  # avoids duplicate warnings
         tables = (table for file in copies for table in file.tables())
         return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
 
@@ -132,22 +133,22 @@ def _broken_rules(lake: Lake, source: Source, since: int | None) -> dict[str, in
     reasons = (reason for rows in read([REASON]) for reason in rows[REASON].to_pylist())
     return dict(
         Counter(
-            why.removeprefix(RULE_VIOLATION_PREFIX)
-            for why in reasons
-            if why.startswith(RULE_VIOLATION_PREFIX)
+            message.removeprefix(RULE_VIOLATION_PREFIX)
+            for message in reasons
+            if message.startswith(RULE_VIOLATION_PREFIX)
         )
     )
 
 
 class ForwardedLog:
-    """An event log that is read directly, and appended to through the cluster's only appender."""
+    """An event log proxy that reads directly and forwards appends to the cluster's writer."""
 
     def __init__(self, log: EventLog, cluster: Cluster, source: str) -> None:
         self._log, self._source = log, source
         self._ray = connect(cluster)
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        """Adds rows in their order and returns the offset after the last one, once durable."""
+        """Durably appends rows in order, and returns the partition's new end offset."""
         writer = running_actor(self._ray, EVENTS)
         (end,) = wait_for_actors(self._ray, [writer.append.remote(self._source, partition, rows)])
         return int(end)

@@ -1,7 +1,7 @@
-"""Decides how to bring a table up to date with files that may have been edited since their load.
+"""Plans how to sync a table with files that may have been edited since they were loaded.
 
-Stored rows are never removed here: only the user knows whether a row that the files lack was
-corrected, or came from an earlier export and should stay.
+A sync never drops stored rows. Only the user knows whether a row that is missing from the files was
+corrected, or came from an earlier export and should be retained.
 """
 
 from __future__ import annotations
@@ -35,44 +35,46 @@ class SyncPlan:
 
 
 def plan_sync(
-    lake: Lake, screen: RowValidator, files: Sequence[TypedRows], command: str, *, has_keys: bool
+    lake: Lake, validator: RowValidator, files: Sequence[TypedRows], command: str, *, has_keys: bool
 ) -> SyncPlan:
-    """Compares a source's files with its table. ``command`` is the ingest command for hints.
+    """Compares a source's files with its table, and chooses a sync action.
 
-    ``has_keys`` says that views read the source by key. Raises Conflict if rows would count twice,
-    or corrections would be lost.
+    ``command`` is the ingest command to show in hints. ``has_keys`` is true if views read the
+    source by key. Raises Conflict if the sync would duplicate rows or lose corrections.
     """
-    source, table = screen.source, lake.describe(screen.source.table)
-    digests, loaded = [digest_of(file, source) for file in files], current_digests(table)
+    source, table = validator.source, lake.describe(validator.source.table)
+    digests, loaded_digests = [digest_of(file, source) for file in files], current_digests(table)
     if source.has_facts and has_keys and table.rows:
         loads = (file_digests(each.digest.split()) for each in lake.history(source.table).snapshots)
-        latest = next(filter(None, reversed([*loads])), loaded)
-        is_current = latest <= {*digests} <= loaded
+        latest = next(filter(None, reversed([*loads])), loaded_digests)
+        is_current = latest <= {*digests} <= loaded_digests
         return (
             SyncPlan("nothing")
             if is_current
             else SyncPlan("update", (_update_remark(source, command),))
         )
-    if {*digests} == loaded:
+    if {*digests} == loaded_digests:
         return SyncPlan("nothing")
-    if not loaded:
+    if not loaded_digests:
         return SyncPlan("add")
 
     def rows(are_loaded: bool) -> Iterator[pa.Table]:
         for digest, file in dict(zip(digests, files, strict=True)).items():
-            if (digest in loaded) == are_loaded:
-                yield from (screen.accept(piece, file.file.name) for piece in file.tables())
+            if (digest in loaded_digests) == are_loaded:
+                yield from (validator.accept(piece, file.file.name) for piece in file.tables())
 
     difference = compare(lake, source, rows(True), rows(False))
     remarks = (_retained_rows_remark(source, difference, command),) if difference.missing else ()
-    if {*digests} <= loaded:  # rows that the table lacks were erased, replaced or have expired
+    if {
+        *digests
+    } <= loaded_digests:  # rows that the table lacks were erased, replaced or have expired
         return SyncPlan("nothing", remarks)
-    if not (difference.missing or difference.added or difference.filled or screen.dead):
+    if not (difference.missing or difference.added or difference.filled or validator.dead):
         return SyncPlan("nothing")
-    # The table skips a file that it has ever had, even if its rows were replaced since.
-    was_replaced = bool(({*digests} - loaded) & file_digests(table.digests))
-    would_double = difference.repeated and (difference.filled or not source.event_id)
-    if not (difference.changed or would_double or was_replaced):
+    # Ingestion skips any file that was loaded before, even if its rows were later replaced.
+    was_replaced = bool(({*digests} - loaded_digests) & file_digests(table.digests))
+    would_duplicate = difference.repeated and (difference.filled or not source.event_id)
+    if not (difference.changed or would_duplicate or was_replaced):
         return SyncPlan("add", remarks)
     if difference.missing or difference.streamed:
         raise _ambiguous_sync_error(source, difference, command, was_replaced)
@@ -82,8 +84,8 @@ def plan_sync(
 def _update_remark(source: Source, command: str) -> str:
     return (
         f"The files of {source.name} have changed, or other rows were loaded after them. Features "
-        "use the files' values from now on, and keep keys that the files lack. "
-        f"A model trained on {source.table} gets both the old "
+        "use the files' values from now on, and keys missing from the files are retained. "
+        f"A model trained on {source.table} uses both the old "
         f"and the new rows. If the files correct the earlier ones: {command} --replace all"
     )
 
@@ -105,14 +107,14 @@ def _stream_loss_clause(difference: Comparison) -> str:
 def _ambiguous_sync_error(
     source: Source, difference: Comparison, command: str, again: bool
 ) -> Conflict:
-    cost = "the stored row wins if ids match"
+    caveat = "the stored row wins if ids match"
     if not source.event_id:
-        cost = f"{rows_text(difference.repeated)} will count twice"
+        caveat = f"{rows_text(difference.repeated)} will count twice"
     return Conflict(
         f"the files of {source.name} have changed since they were loaded: they add "
         f"{rows_text(difference.added)}, and lack {rows_text(difference.missing)} of "
         f"{source.table}",
         f"To keep only the rows of the files{_stream_loss_clause(difference)}: {command} "
         "--replace all\n"
-        f"To add them to the stored rows ({cost}): {command}{' --again' * again}",
+        f"To add them to the stored rows ({caveat}): {command}{' --again' * again}",
     )

@@ -1,4 +1,4 @@
-"""The lake's tables and the training sets that belong to a caller's projects."""
+"""Filters lake tables and training sets by the caller's project permissions."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
         each.spec["definition"] for each in sources if who.may(Role.VIEWER, each.project)
     ]
     tables = {source["table"] for source in definitions if source.get("at") is None}
-    logs = defaultdict[str, list[bool]](list)  # two names can lead to one table
+    logs = defaultdict[str, list[bool]](list)  # different names can map to the same table
     for name, project in prediction_log_projects(resources).items():
         logs[table_name(name)].append(who.may(Role.VIEWER, project))
     visible_logs = {table for table, are_visible in logs.items() if all(are_visible)}
@@ -45,7 +45,7 @@ def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
             return True
         if lake is None or table not in undeclared or family_table(table) in logs:
             return False
-        writer = lake.describe(table).summary.get(TABLE_PROJECT, "")  # of batch predictions
+        writer = lake.describe(table).summary.get(TABLE_PROJECT, "")  # set by batch prediction
         return bool(writer) and who.may(Role.VIEWER, writer)
 
     return is_visible
@@ -61,30 +61,30 @@ def record_set_creator(platform: Platform, who: Identity, id: str) -> None:
     """Records the caller's current project as a creator of a training set."""
     project = scope_to_caller(platform, who).project
     with platform.catalog() as catalog:
-        is_known = catalog.find("Project", project) is not None
-    if is_known and who.may(Role.DEVELOPER, project):
+        project_exists = catalog.find("Project", project) is not None
+    if project_exists and who.may(Role.DEVELOPER, project):
         (platform.home.training_sets / id / f"{CREATOR_PREFIX}{project}").touch()
 
 
 def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
-    """The training sets of the caller's projects whose features they may read, newest first.
+    """Lists the training sets that the caller can access, newest first.
 
-    A set holds its creator's rows and labels, so it belongs to the projects that created it or
-    trained on it, not to a project that shares the features.
+    A training set contains its creator's rows and labels. The caller therefore needs access to a
+    project that created it or trained on it, as well as read access to its features.
     """
     sets = training_sets(platform.home.training_sets)
     if who.may(Role.VIEWER, EVERYWHERE):
         return sets
     with platform.catalog() as catalog:
         resources = catalog.resources(*DEFINITIONS, "Project")
-    reach, projects_by_set = ChangePermissions(resources), _projects_by_training_set(platform)
+    permissions, projects_by_set = ChangePermissions(resources), _projects_by_training_set(platform)
 
     def is_visible(training_set: TrainingSet) -> bool:
         views = [f"FeatureView/{part['view']['name']}" for part in training_set.plan["views"]]
         projects = creator_projects(Path(training_set.folder)) | projects_by_set[
             training_set.id
-        ] or _sole_reader(reach, resources, training_set, views)
-        is_readable = all(who.may(role, project) for role, project in reach.reading(views))
+        ] or _sole_reader(permissions, resources, training_set, views)
+        is_readable = all(who.may(role, project) for role, project in permissions.reading(views))
         return is_readable and any(who.may(Role.VIEWER, project) for project in projects)
 
     return list(filter(is_visible, sets))
@@ -113,13 +113,16 @@ def _projects_by_training_set(platform: Platform) -> defaultdict[str, set[str]]:
 
 
 def _sole_reader(
-    reach: ChangePermissions,
+    permissions: ChangePermissions,
     resources: Collection[Resource],
     training_set: TrainingSet,
     views: Sequence[str],
 ) -> set[str]:
-    """The only project that can read the features of a set with no recorded creator, if any."""
+    """Infers the owner of a training set that has no recorded creator.
+
+    Returns the project that can read its features, or an empty set unless there is exactly one.
+    """
     service = f"FeatureService/{training_set.service}"
     addresses = [service] if any(each.address == service for each in resources) else views
-    projects = {project for _, project in reach.reading(addresses)}
+    projects = {project for _, project in permissions.reading(addresses)}
     return projects if len(projects) == 1 else set()

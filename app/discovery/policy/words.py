@@ -19,25 +19,25 @@ class SearchQuery:
 
     @property
     def words(self) -> list[str]:
-        """The words, in lower case."""
+        """The query's lowercased search terms."""
         return self.text.lower().split()
 
     def values(self) -> dict[str, str]:
-        """The SQL parameters of ``condition`` and ``order``."""
+        """Returns the bind parameters for the SQL from ``condition`` and ``order``."""
         parameters = {f"word{number}": word for number, word in enumerate(self.words)}
         text = "_".join(self.words)
         return {**parameters, "text": text, "as_view": f"{text}:", "as_feature": f":{text}"}
 
     def condition(self) -> str:
-        """The SQL condition for features that contain every word."""
-        tests = (f"instr(everything, :word{number})" for number in range(len(self.words)))
-        return " AND ".join(["1", *tests])
+        """Returns a WHERE condition that matches features containing every search term."""
+        conditions = (f"instr(everything, :word{number})" for number in range(len(self.words)))
+        return " AND ".join(["1", *conditions])
 
     def order(self) -> str:
-        """The ranking in SQL.
+        """Returns the ORDER BY expression that ranks the matches.
 
-        Names equal to the text come first, then names that begin with it. Then matches in names
-        rank before matches in tags, in the description, and in the definition.
+        Exact name matches come first, then prefix matches. Ties are broken by the field that
+        matched: name, then tags, then description, then definition.
         """
         feature = "substr(name, -length(:as_feature)) = :as_feature"
         exact_match = f"name = :text OR instr(name, :as_view) = 1 OR {feature}"

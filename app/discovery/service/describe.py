@@ -1,4 +1,4 @@
-"""Describes a definition: its content, its lineage and its users."""
+"""Builds descriptions of definitions, including their lineage and consumers."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ _LOOKUP_KINDS = ("FeatureService", "FeatureView", "RequestView", "Source")
 def describe(discovery: Discovery, ref: str) -> Description:
     """Describes a service, view, ``view:feature``, source, column or model.
 
-    A column is written ``source.column`` or ``table.column``. The result lists the services, models
-    and deployments that use it, directly or not. Raises NotFound with a hint.
+    Specify a column as ``source.column`` or ``table.column``. The result includes all downstream
+    services, models and deployments. Raises NotFound if the reference is unknown.
     """
     name, colon, feature = ref.partition(":")
     if colon:
@@ -129,7 +129,7 @@ def _describe_service(
     from tondo.features.definitions.library import resolve
 
     plan, node = resolve(library, service), f"service/{service.name}"
-    users = downstream_users(discovery, [node])
+    consumers = downstream_users(discovery, [node])
     return {
         "service": service.name,
         "owner": service.owner,
@@ -143,8 +143,8 @@ def _describe_service(
         "request": dict(plan.request_columns),
         "features": [{"column": o.column, "ref": o.ref, "dtype": o.dtype} for o in plan.outputs],
         "madeOf": upstream_columns(discovery, node),
-        "models": users["models"],
-        "deployments": users["deployments"],
+        "models": consumers["models"],
+        "deployments": consumers["deployments"],
     }
 
 
@@ -196,7 +196,7 @@ def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
 
 
 def _find_column(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
-    """The source that a reference belongs to, and the column's name; both may contain dots."""
+    """Splits a reference into a source and a column name. Both names may contain dots."""
     sources = discovery.library([f"Source/{name}" for name in names]).sources()
     columns = [
         (source, ref.removeprefix(f"{prefix}."))
@@ -218,10 +218,10 @@ def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription
 
 
 def _readers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
-    """Returns the features that read any of the lineage nodes, and their users."""
+    """Returns the features that read any of the lineage nodes, and their consumers."""
     readers = {reader for node in nodes for reader in discovery.index.readers(node)}
-    users: DefinitionUsers = downstream_users(discovery, nodes)
-    return {"features": _features(readers), **users}
+    consumers: DefinitionUsers = downstream_users(discovery, nodes)
+    return {"features": _features(readers), **consumers}
 
 
 def upstream_columns(discovery: Discovery, node: str) -> list[str]:
@@ -240,7 +240,7 @@ def downstream_users(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage
 
 
 def _features(nodes: Iterable[str]) -> list[str]:
-    """Single features, without the ``view:*`` entries that group them."""
+    """Returns the feature names among the nodes, excluding ``view:*`` group nodes."""
     return [name for name in _names_of_kind("feature", nodes) if not name.endswith(":*")]
 
 

@@ -36,10 +36,10 @@ def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) 
     nodes = {node for node in related if not _is_group(node)}
     visible = {node for node in nodes if is_visible(node)}
     links = [
-        (read, reader)
-        for reader in sorted(visible)
-        for read in sorted(inputs(reader))
-        if read in visible
+        (upstream, downstream)
+        for downstream in sorted(visible)
+        for upstream in sorted(inputs(downstream))
+        if upstream in visible
     ]
     linked = {node for link in links for node in link} | ({root} & visible)
     depths = _depths(linked, links)
@@ -50,13 +50,13 @@ def graph_of(index: FeatureIndex, root: str, is_visible: Callable[[str], bool]) 
             for node in sorted(linked, key=lambda node: (depths[node], node))
             for kind, _, name in [node.partition("/")]
         ],
-        "links": [{"from": read, "to": reader} for read, reader in links],
+        "links": [{"from": upstream, "to": downstream} for upstream, downstream in links],
         "hidden": len(nodes) - len(visible),
     }
 
 
 def addresses_of(node: str) -> tuple[str, ...]:
-    """Returns the resources that may own a node, most likely first; none for request fields."""
+    """Lists the resources that may own a node, most likely first. Empty for request fields."""
     kind, _, name = node.partition("/")
     if kind == "feature":
         view = name.partition(":")[0]
@@ -73,22 +73,22 @@ def _is_group(node: str) -> bool:
     return node.endswith(":*") or node.startswith("events/")
 
 
-def _without_groups(reads: list[tuple[str, str]]) -> Callable[[str], frozenset[str]]:
+def _without_groups(edges: list[tuple[str, str]]) -> Callable[[str], frozenset[str]]:
     """Returns a lookup of a node's inputs, with whole views expanded to their features.
 
     Key and time columns are omitted, because every feature needs them.
     """
     direct_inputs = defaultdict(list)
-    for reader, read in reads:
-        if not read.startswith("events/"):
-            direct_inputs[reader].append(read)
+    for downstream, upstream in edges:
+        if not upstream.startswith("events/"):
+            direct_inputs[downstream].append(upstream)
 
     def inputs(node: str) -> Iterator[str]:
-        for read in direct_inputs[node]:
-            if _is_group(read):
-                yield from inputs(read)
+        for upstream in direct_inputs[node]:
+            if _is_group(upstream):
+                yield from inputs(upstream)
             else:
-                yield read
+                yield upstream
 
     return lambda node: frozenset(inputs(node))
 
@@ -96,17 +96,21 @@ def _without_groups(reads: list[tuple[str, str]]) -> Callable[[str], frozenset[s
 def _depths(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
     """Assigns each node a layer. Nodes of one kind share a layer, except derived features."""
     inputs = defaultdict(list)
-    for read, reader in links:
-        inputs[reader].append(read)
+    for upstream, downstream in links:
+        inputs[downstream].append(upstream)
 
     @cache
-    def steps(feature: str) -> int:
+    def chain_length(feature: str) -> int:
         """Returns the length of the longest chain of features upstream of a feature."""
-        return max((1 + steps(e) for e in inputs[feature] if e.startswith("feature/")), default=0)
+        return max(
+            (1 + chain_length(e) for e in inputs[feature] if e.startswith("feature/")), default=0
+        )
 
     kinds = {node: _KINDS.index(node.partition("/")[0]) for node in nodes}
-    deepest = max((steps(node) for node, kind in kinds.items() if kind == 1), default=0)
+    max_chain_length = max(
+        (chain_length(node) for node, kind in kinds.items() if kind == 1), default=0
+    )
     return {
-        node: kind + (steps(node) if kind == 1 else deepest if kind > 1 else 0)
+        node: kind + (chain_length(node) if kind == 1 else max_chain_length if kind > 1 else 0)
         for node, kind in kinds.items()
     }

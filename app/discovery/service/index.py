@@ -1,7 +1,7 @@
-"""The feature index: the catalog as SQLite tables that any command can update.
+"""A SQLite search index over the feature catalog.
 
-Only changed resources are read again, so that a command need not load twenty thousand definitions
-to show ten. The file can be deleted: the next command rebuilds it.
+The index is updated incrementally, so commands do not have to load every definition. It is safe to
+delete the file, because the next command rebuilds it.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ CREATE TABLE revision (catalog TEXT);
 _TABLES = ("resources", "features", "rows", "words", "reads")
 
 Stamps = Mapping[str, str]
-"""Address → a stamp that changes with the resource."""
+"""Maps each resource address to a version stamp that changes when the resource does."""
 Load = Callable[[Collection[str]], tuple[Sequence[Resource], Library]]
-"""Loads the resources at some addresses, and a library of them and their dependencies."""
+"""Loads resources by address, along with a library that includes their dependencies."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class FeatureFilters:
     deprecated: bool | None = None
 
     def chosen(self) -> dict[str, Any]:
-        """The filters that are set, by name."""
+        """Returns the filters that are not None, keyed by name."""
         values = {part.name: getattr(self, part.name) for part in fields(self)}
         return {name: value for name, value in values.items() if value is not None}
 
@@ -74,13 +74,13 @@ class FeaturePage:
 
 
 class FeatureIndex:
-    """All features of a catalog, searchable by words and filters, with their lineage."""
+    """An index of a catalog's features that supports keyword search and lineage queries."""
 
     def __init__(self, path: Path | None) -> None:
         self._db = _open_database(path)
 
     def close(self) -> None:
-        """Closes the file."""
+        """Closes the database connection."""
         self._db.close()
 
     def revision(self) -> str:
@@ -89,12 +89,12 @@ class FeatureIndex:
         return row[0] if row else ""
 
     def refresh(self, stamps: Stamps, load: Load, revision: str = "") -> int:
-        """Updates changed resources and removes deleted ones; returns how many there were."""
+        """Reindexes added, changed and deleted resources, and returns their count."""
         changed = self._update(stamps, load)
-        unread = self._db.execute("SELECT 1 FROM resources WHERE stamp = '' LIMIT 1").fetchone()
+        incomplete = self._db.execute("SELECT 1 FROM resources WHERE stamp = '' LIMIT 1").fetchone()
         with self._transaction():
             self._db.execute("DELETE FROM revision")
-            self._db.execute("INSERT INTO revision VALUES (?)", ("" if unread else revision,))
+            self._db.execute("INSERT INTO revision VALUES (?)", ("" if incomplete else revision,))
         return changed
 
     def _update(self, stamps: Stamps, load: Load) -> int:
@@ -143,7 +143,7 @@ class FeatureIndex:
         return FeaturePage(rows, self._db.execute(count, values).fetchone()[0])
 
     def known_words(self, length: int) -> list[str]:
-        """The indexed words of about this length."""
+        """Returns the indexed words whose length is within two characters of ``length``."""
         query = "SELECT DISTINCT word FROM words WHERE length(word) BETWEEN ? AND ?"
         return [word for (word,) in self._db.execute(query, (length - 2, length + 2))]
 
@@ -153,19 +153,19 @@ class FeatureIndex:
         return self._db.execute(query, (word,)).fetchone() is not None
 
     def values_of(self, filter: str) -> list[str]:
-        """All values of a filter: the owners, tags, entities or sources."""
+        """Returns the distinct values of a filter field: owner, tag, entity or source."""
         column = "tags" if filter == "tag" else filter
         rows = self._db.execute(f"SELECT DISTINCT {column} FROM features")
         # Tags are stored one per line.
         return sorted({value for (text,) in rows for value in text.split("\n")} - {""})
 
     def has(self, address: str) -> bool:
-        """Whether a resource is indexed."""
+        """Checks whether a resource is in the index."""
         query = "SELECT 1 FROM resources WHERE address = ?"
         return self._db.execute(query, (address,)).fetchone() is not None
 
     def addresses(self) -> list[str]:
-        """The addresses of all indexed resources, as ``Kind/name``."""
+        """Returns the ``Kind/name`` addresses of all indexed resources."""
         return [address for (address,) in self._db.execute("SELECT address FROM resources")]
 
     def readers(self, node: str) -> list[str]:
@@ -212,15 +212,17 @@ class FeatureIndex:
             "INSERT INTO resources VALUES (?, ?)", (address, stamp if has_types else "")
         )
         for row in rows:
-            texts, tags = _search_fields(row), "\n".join(row["tags"])
+            search_fields, tags = _search_fields(row), "\n".join(row["tags"])
             filters = (row["entity"], row["source"], row["owner"], tags, bool(row["deprecated"]))
-            entry = self._db.execute(_INSERT, (address, *filters, *texts, "\n".join(texts)))
+            entry = self._db.execute(
+                _INSERT, (address, *filters, *search_fields, "\n".join(search_fields))
+            )
             blob = (entry.lastrowid, address, orjson.dumps(row))
             self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", blob)
         words = {word for row in rows for word in split_words(*_search_fields(row))}
         self._db.executemany("INSERT INTO words VALUES (?, ?)", [(address, w) for w in words])
-        reads = [(address, *read) for read in reads_of(resource)]
-        self._db.executemany("INSERT INTO reads VALUES (?, ?, ?)", reads)
+        edges = [(address, *edge) for edge in reads_of(resource)]
+        self._db.executemany("INSERT INTO reads VALUES (?, ?, ?)", edges)
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:

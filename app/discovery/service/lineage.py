@@ -1,8 +1,8 @@
-"""Lineage as pairs of reader and input, from a source's column to a deployment.
+"""Extracts lineage edges from resources, covering source columns through deployments.
 
-Names have the form ``kind/name``: ``column/landings.arr_delay``, ``feature/carrier_delay:trend``,
+Nodes are named ``kind/name``: ``column/landings.arr_delay``, ``feature/carrier_delay:trend``,
 ``service/…``, ``model/…``, ``deployment/…``. ``feature/carrier_delay:*`` is a whole view, and
-``events/carrier_delay`` the columns that all its features need: keys, times, ids.
+``events/carrier_delay`` represents the view's key, timestamp and id columns.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LineageEdge = tuple[str, str]
 
 
 def reads_of(resource: Resource) -> list[LineageEdge]:
-    """The direct inputs of a resource, or of each of its features."""
+    """Returns the lineage edges from a resource, or from its features, to their direct inputs."""
     definition = resource.definition
     if isinstance(definition, FeatureView | RequestView):
         return list(_view_edges(definition))
@@ -39,13 +39,15 @@ def reads_of(resource: Resource) -> list[LineageEdge]:
 
 
 def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
-    events, source, joined = f"events/{view.name}", "request", dict[str, str]()
+    events, source, joined_features = f"events/{view.name}", "request", dict[str, str]()
     if isinstance(view, FeatureView):
         source = view.source.name
         yield from ((events, f"column/{source}.{column}") for column in view.columns_read({}))
         for join in view.source.joined_views:
             names = join.view.features
-            joined |= {joined_column(join.role, name): f"{join.view.name}:{name}" for name in names}
+            joined_features |= {
+                joined_column(join.role, name): f"{join.view.name}:{name}" for name in names
+            }
     for name, feature in view.features.items():
         reader = f"feature/{view.name}:{name}"
         yield f"feature/{view.name}:*", reader
@@ -53,13 +55,23 @@ def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
             yield reader, events
             for column in feature.columns():
                 source_column = f"column/{source}.{column}"
-                yield reader, f"feature/{joined[column]}" if column in joined else source_column
+                yield (
+                    reader,
+                    f"feature/{joined_features[column]}"
+                    if column in joined_features
+                    else source_column,
+                )
             continue
-        for read in feature.names():
-            if read.startswith("@"):
-                yield reader, _feature_node(read[1:] if ":" in read else f"{view.name}:{read[1:]}")
+        for input_name in feature.names():
+            if input_name.startswith("@"):
+                yield (
+                    reader,
+                    _feature_node(
+                        input_name[1:] if ":" in input_name else f"{view.name}:{input_name[1:]}"
+                    ),
+                )
             else:
-                yield reader, f"column/{source}.{read}"
+                yield reader, f"column/{source}.{input_name}"
 
 
 def _member(member: ServiceMember) -> str:
@@ -69,6 +81,6 @@ def _member(member: ServiceMember) -> str:
 
 
 def _feature_node(address: str) -> str:
-    """The lineage name of ``view``, ``view:feature`` or ``view@fingerprint:feature``."""
+    """Converts ``view``, ``view:feature`` or ``view@fingerprint:feature`` to a node name."""
     view, _, feature = address.partition(":")
     return f"feature/{view.partition('@')[0]}:{feature or '*'}"

@@ -1,4 +1,4 @@
-"""Features as rows of a listing, with stable keys."""
+"""Converts feature definitions to the rows that listings and search return."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tondo.features.language.expressions import Expr
 from tondo.features.values.windows import hop_of
 
 REQUEST = "(request)"
-"""The entity and the source of features computed from a request."""
+"""The placeholder shown as the entity and source of request features."""
 UNKNOWN = "?"
-"""The type of a feature whose source has no table yet."""
+"""The placeholder type for a feature whose source table does not exist yet."""
 
 
 def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFeature]:
-    """One row per feature of a view, in the order of its definition."""
+    """Returns one listing row per feature in a view, in definition order."""
     feature_view, dtypes = view if isinstance(view, FeatureView) else None, _dtypes(library, view)
     return [
         {
@@ -48,13 +48,13 @@ def columns_of(view: FeatureView | RequestView, feature: Aggregation | Expr) -> 
         return list(feature.columns())
     if isinstance(view, RequestView):
         return list(feature.names())
-    others = (name.removeprefix("@") for name in feature.names() if name.startswith("@"))
-    columns = (column for name in others for column in columns_of(view, view.features[name]))
+    dependencies = (name.removeprefix("@") for name in feature.names() if name.startswith("@"))
+    columns = (column for name in dependencies for column in columns_of(view, view.features[name]))
     return list(dict.fromkeys(columns))
 
 
 def _dtypes(library: Library, view: FeatureView | RequestView) -> dict[str, str]:
-    """The types of a view's features; none if a source's table does not exist yet."""
+    """Returns a view's feature types, or an empty dict if a source table does not exist yet."""
     from tondo.features.definitions.library import resolve
 
     try:

@@ -1,4 +1,4 @@
-"""Searches the features of an installation, or of a project's files."""
+"""Searches the applied features or the features defined in a local project."""
 
 from __future__ import annotations
 
@@ -97,13 +97,13 @@ def search_index(
         return {**result, "meant": suggestion.text}
     for name, value in filters.chosen().items():
         if name != "deprecated" and value not in (values := index.values_of(name)):
-            nearest = did_you_mean(value, values, f"{name}s")
-            result["remarks"].append(f"No feature has the {name} {value!r}. {nearest}")
+            hint = did_you_mean(value, values, f"{name}s")
+            result["remarks"].append(f"No feature has the {name} {value!r}. {hint}")
     return result
 
 
 def _load_with_dependencies(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Resource]:
-    """The resources, with the views that their services and request views read."""
+    """Loads resources, plus the views that any services and request views depend on."""
     resources, pending = dict[str, Resource](), list(addresses)
     while pending:
         address = pending.pop()

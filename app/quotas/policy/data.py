@@ -14,16 +14,16 @@ from tondo.features.durations import DAY, MINUTE, SECOND
 GB = 1_000_000_000
 RAISE_QUOTA = "ask an operator to raise the quota"
 DataQuotas = Mapping[str, QuotaSpec]
-"""The quotas that limit a project's data, by address."""
+"""A project's row and storage quotas, keyed by resource address."""
 
 
 @dataclass(frozen=True, slots=True)
 class DataUsage:
-    """A project's data usage at the time ``at`` (UTC µs).
+    """A project's data usage at time ``at`` (UTC µs).
 
-    ``rows_since`` counts the rows received since a time. ``log_bytes`` is an estimate for events
-    that are not in the lake yet; they shrink when they get there. ``replaced_bytes`` are files that
-    loads have replaced, and that earlier snapshots still need.
+    ``rows_since`` returns the number of rows received since a timestamp. ``log_bytes`` is the
+    estimated size of events that have not been compressed into the lake yet. ``replaced_bytes`` is
+    the size of overwritten files that older snapshots still reference.
     """
 
     at: int
@@ -34,7 +34,7 @@ class DataUsage:
 
     @property
     def rows(self) -> int:
-        """The rows received in the 24 hours before ``at``."""
+        """The number of rows received in the 24 hours before ``at``."""
         return self.rows_since(self.at - DAY)
 
     @property
@@ -45,7 +45,7 @@ class DataUsage:
 
 @dataclass(frozen=True, slots=True)
 class Addition:
-    """Rows to add, and their stored size in bytes if it is known."""
+    """The row count and stored size of incoming data. ``bytes`` is 0 if unknown."""
 
     rows: int = 0
     bytes: int = 0
@@ -55,8 +55,8 @@ class Addition:
 class QuotaViolation:
     """The reason why a quota rejects new data.
 
-    ``wait_s`` is the time after which it may fit, or 0 if waiting does not help. Data that
-    ``is_too_large`` exceeds the daily limit by itself.
+    ``wait_s`` is the number of seconds to wait before retrying, or 0 if waiting will not help.
+    ``is_too_large`` is true if the new data alone exceeds the daily limit.
     """
 
     what: str
@@ -66,7 +66,7 @@ class QuotaViolation:
 
 
 def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
-    """The quotas that limit the rows or the storage of a project."""
+    """Returns the row and storage quotas that apply to a project."""
     return {
         address: quota
         for address, quota in sorted(quotas_of(quotas, project).items())
@@ -77,17 +77,17 @@ def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
 def find_quota_violation(
     quotas: DataQuotas, project: str, usage: DataUsage, addition: Addition, now: int
 ) -> QuotaViolation | None:
-    """Returns the longest-lasting reason to reject the addition, or None if it fits."""
-    refusals = [
-        refusal
+    """Returns the violation that would take longest to clear, or None if the data fits."""
+    violations = [
+        violation
         for address, quota in quotas.items()
-        for refusal in (
+        for violation in (
             _check_row_limit(quota.rows_per_day, address, project, usage, addition.rows, now),
             _check_storage_limit(quota.stored_gb, address, project, usage, addition.bytes),
         )
-        if refusal is not None
+        if violation is not None
     ]
-    return max(refusals, key=lambda each: (not each.wait_s, each.wait_s), default=None)
+    return max(violations, key=lambda each: (not each.wait_s, each.wait_s), default=None)
 
 
 def _check_row_limit(
@@ -115,7 +115,7 @@ def _check_row_limit(
 
 
 def _seconds_until(usage: DataUsage, rows: int, now: int) -> int:
-    """Returns the seconds until the 24-hour window has at most ``rows``, to the minute."""
+    """Returns the seconds until the 24-hour row count drops to ``rows``, to within a minute."""
     starts = range((usage.at - DAY) // MINUTE * MINUTE, now + 2 * MINUTE, MINUTE)
     index = bisect_left(starts, True, key=lambda start: usage.rows_since(start) <= rows)
     start = starts[min(index, len(starts) - 1)]
@@ -139,7 +139,7 @@ def _check_storage_limit(
         return QuotaViolation(message, hint, MINUTE // SECOND)
     if usage.lake_bytes + max(size, 1) <= limit_gb * GB:
         hint = (
-            f"Replaced rows take {_format_gb(usage.replaced_bytes)} GB until their "
+            f"Replaced rows use {_format_gb(usage.replaced_bytes)} GB until their "
             "snapshots expire "
             f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA}."
         )

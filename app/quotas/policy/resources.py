@@ -29,7 +29,7 @@ DEFAULT_RESOURCE_LIMITS: Mapping[str, int] = {
     "sources": 10_000,
     "views": 20_000,
 }
-"""The default limits. Exceeding them is probably a mistake, and would harm other projects."""
+"""Default limits that protect other projects from accidental overuse."""
 _Amounts = Counter[tuple[str, str]]
 
 
@@ -47,11 +47,11 @@ class _Excess:
 def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
     """Raises QuotaTooSmall if a change increases a resource count beyond its limit."""
     previous = _count_resources(list(before))
-    for excess in _excesses(after):
-        if excess.count > previous[excess.project, excess.what]:
+    for violation in _excesses(after):
+        if violation.count > previous[violation.project, violation.what]:
             raise QuotaTooSmall(
-                f"project {excess.project} is limited to {excess.limit:,} {excess.what} "
-                f"({excess.address}), but would have {excess.count:,}",
+                f"project {violation.project} is limited to {violation.limit:,} {violation.what} "
+                f"({violation.address}), but would have {violation.count:,}",
                 "Delete unused resources, or ask an operator to raise the quota.",
             )
 
@@ -71,9 +71,9 @@ def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
 
 def over_limit_warnings(resources: Sequence[Resource]) -> Iterator[str]:
     """Yields a warning for each limit that a project exceeds."""
-    for excess in _excesses(resources):
-        usage = f"project {excess.project} has {excess.count:,} {excess.what}"
-        yield f"{usage}, more than {excess.address} allows"
+    for violation in _excesses(resources):
+        usage = f"project {violation.project} has {violation.count:,} {violation.what}"
+        yield f"{usage}, more than {violation.address} allows"
 
 
 def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
@@ -88,38 +88,38 @@ def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
 
 
 def _default_monitors(resources: Sequence[Resource]) -> set[str]:
-    """The addresses of the monitors that the platform adds, one for each deployed version."""
+    """Returns the addresses of the automatically created monitors, one per deployed version."""
     deployments = (each.spec for each in resources if each.kind == "Deployment")
-    deployed = Counter(
+    version_counts = Counter(
         family for family, _ in {(d["family"], d.get("version")) for d in deployments}
     )
     addresses = set()
     for monitor in filter(is_default_monitor, resources):
-        if deployed[monitor.spec["family"]] > 0:
-            deployed[monitor.spec["family"]] -= 1
+        if version_counts[monitor.spec["family"]] > 0:
+            version_counts[monitor.spec["family"]] -= 1
             addresses.add(monitor.address)
     return addresses
 
 
 def _count_resources(resources: Sequence[Resource]) -> _Amounts:
     """Counts resources by project and quota field, including stream partitions."""
-    amounts: _Amounts = Counter()
+    counts: _Amounts = Counter()
     exempt = _default_monitors(resources)
     for resource in resources:
         if resource.address in exempt:
             continue
         if field := _QUOTA_FIELDS.get(resource.kind):
-            amounts[resource.project, field] += 1
+            counts[resource.project, field] += 1
         if isinstance(source := resource.definition, Source) and source.stream:
-            amounts[resource.project, PARTITIONS] += source.partitions
-    return amounts
+            counts[resource.project, PARTITIONS] += source.partitions
+    return counts
 
 
 def _excesses(resources: Sequence[Resource]) -> Iterator[_Excess]:
     quotas = [resource for resource in resources if resource.kind == "Quota"]
-    amounts = _count_resources(resources)
-    limits = {project: quotas_of(quotas, project) for project, _ in amounts}
-    for (project, field), count in amounts.items():
+    counts = _count_resources(resources)
+    limits = {project: quotas_of(quotas, project) for project, _ in counts}
+    for (project, field), count in counts.items():
         values = {name: getattr(quota, field) for name, quota in limits[project].items()}
         explicit = {name: limit for name, limit in values.items() if limit is not None}
         defaults = (

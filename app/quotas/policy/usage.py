@@ -1,4 +1,4 @@
-"""Training quotas and each project's usage of them."""
+"""Computes a project's training usage and checks it against quotas."""
 
 from __future__ import annotations
 
@@ -69,5 +69,5 @@ def exhausted_quota_reason(
 
 
 def deployments_of(resources: Iterable[Resource]) -> Counter[str]:
-    """The number of deployments of each project."""
+    """Counts deployments per project."""
     return Counter(resource.project for resource in resources if resource.kind == "Deployment")

@@ -1,7 +1,7 @@
-"""Measures the rows that a project has received and the bytes that it stores.
+"""Measures a project's ingested rows and stored bytes.
 
-Events are counted in their log, and all other rows by the lake's snapshots, so nothing can be lost
-in a restart. Only the snapshots since the last measurement are read.
+Counts are derived from the event logs and lake snapshots, so they survive restarts. Each
+measurement only reads the snapshots added since the previous one.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _SAMPLED_EVENTS = 32
 
 @dataclass(frozen=True, slots=True)
 class _Partition:
-    """A partition of a log, with its end at the time of the measurement."""
+    """An event log partition and its end offset at measurement time."""
 
     log: EventLog
     number: int
@@ -43,8 +43,8 @@ class _Partition:
         return max(self.end - self.log.offset_at(self.number, start), 0)
 
     def bytes_after(self, landed: int, start: int) -> int:
-        """Estimates the size of the events past both offset ``landed`` and time ``start``."""
-        # Duplicates never land, so without a start they could count forever.
+        """Estimates the size of the events after offset ``landed`` and timestamp ``start``."""
+        # Duplicates never reach the lake, so without a time bound they would count forever.
         count = min(self.end - landed, self.events_since(start))
         if count <= 0:
             return 0
@@ -58,7 +58,7 @@ class _Definitions:
     """A project's tables and streams at one catalog revision.
 
     ``tables`` covers the project's sources and ``all_tables`` covers all sources. ``logs`` maps
-    prediction logs to projects. ``running`` names the ``streams`` that were not deleted.
+    prediction logs to projects. ``running`` lists the ``streams`` that were not deleted.
     """
 
     revision: str
@@ -92,48 +92,52 @@ class UsageMeter:
         self._logs: dict[tuple[str, int], Any] = {}
 
     def measure(self, project: str) -> DataUsage:
-        """The current usage of a project. Raises Unavailable if a store does not respond."""
+        """Measures a project's current usage. Raises Unavailable if a store is not responding."""
         now = self._platform.clock.now()
         definitions = self._definitions_of(project)
-        # The logs are read before the lake, so that events which land meanwhile are not missed.
+        # Read the logs before the lake, so that events flushed in between are not missed.
         streams = [
             (source, self._partitions(source)) for source in self._sources_with_logs(definitions)
         ]
-        received, others = self.tables(project)
+        ingested_tables, prediction_logs = self.tables(project)
         partitions = [
             partition for _, stream_partitions in streams for partition in stream_partitions
         ]
         return DataUsage(
             at=now,
-            rows_since=cache(partial(_rows_since, list(received.values()), partitions)),
-            lake_bytes=sum(table.bytes for table in (*received.values(), *others)),
-            log_bytes=sum(_log_bytes(*stream, received, now - DAY) for stream in streams),
-            replaced_bytes=sum(table.replaced_bytes for table in received.values()),
+            rows_since=cache(partial(_rows_since, list(ingested_tables.values()), partitions)),
+            lake_bytes=sum(table.bytes for table in (*ingested_tables.values(), *prediction_logs)),
+            log_bytes=sum(_log_bytes(*stream, ingested_tables, now - DAY) for stream in streams),
+            replaced_bytes=sum(table.replaced_bytes for table in ingested_tables.values()),
         )
 
     def tables(self, project: str) -> tuple[dict[str, Footprint], list[Footprint]]:
-        """The project's tables whose rows count as received, and those that only take space."""
+        """Returns the footprints of a project's tables in two groups.
+
+        The first group counts toward both the row and storage quotas. The second contains
+        prediction logs, which only count toward storage.
+        """
         if self._lake is None:
             if not self._platform.has_lake:
                 return {}, []
             lake = self._platform.lake()
             self._lake = lake, Footprints(lake, self._platform.home.run / "footprints")
         (lake, footprints), definitions = self._lake, self._definitions_of(project)
-        received, others = dict[str, Footprint](), list[Footprint]()
+        ingested_tables, prediction_logs = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
             table, log = name.removesuffix(DEAD_LETTERS), family_table(name)
             if name in definitions.tables or table in definitions.tables:
-                received[name] = footprints.get(name, version)
+                ingested_tables[name] = footprints.get(name, version)
             elif definitions.logs.get(log) == project:
-                others.append(footprints.get(name, version))
+                prediction_logs.append(footprints.get(name, version))
             elif table in definitions.all_tables or log in definitions.logs:
                 continue
             elif (footprint := footprints.get(name, version)).marks.get(TABLE_PROJECT) == project:
-                received[name] = footprint
-        return received, others
+                ingested_tables[name] = footprint
+        return ingested_tables, prediction_logs
 
     def close(self) -> None:
-        """Closes the logs that were read."""
+        """Closes the event logs that were opened for measurements."""
         while self._logs:
             self._logs.popitem()[1].close()
 
@@ -145,7 +149,10 @@ class UsageMeter:
         return definitions
 
     def _sources_with_logs(self, definitions: _Definitions) -> list[Source]:
-        """The project's sources that may have a log. Opening any other would create it."""
+        """Returns the project's sources whose event log may already exist.
+
+        Other sources are skipped, because opening a missing log would create it.
+        """
         on_server, logs = self._platform.settings.stream.log != "embedded", self._platform.home.log
         return [
             source
@@ -192,7 +199,7 @@ def counted_snapshots(platform: Platform) -> frozenset[int]:
 
 
 def _sources(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
-    """The project and the definition of each source."""
+    """Returns a (project, definition) pair for each source."""
     definitions = ((resource.project, resource.definition) for resource in resources)
     return [(project, each) for project, each in definitions if isinstance(each, Source)]
 
@@ -209,14 +216,14 @@ def _owned_sources(sources: Iterable[tuple[str, Source]], field: str, project: s
 
 
 def _prediction_logs(catalog: Catalog) -> dict[str, str]:
-    """The project of each prediction log, by table."""
-    homes = prediction_log_projects(catalog.resources("Chain", "ModelFamily"))
-    return {table_name(name): home for name, home in homes.items()}
+    """Maps each prediction log table to its project."""
+    projects = prediction_log_projects(catalog.resources("Chain", "ModelFamily"))
+    return {table_name(name): project for name, project in projects.items()}
 
 
 def _rows_since(tables: Sequence[Footprint], partitions: Sequence[_Partition], start: int) -> int:
-    loaded = sum(table.rows_since(start) for table in tables)
-    return loaded + sum(partition.events_since(start) for partition in partitions)
+    batch_rows = sum(table.rows_since(start) for table in tables)
+    return batch_rows + sum(partition.events_since(start) for partition in partitions)
 
 
 def _log_bytes(

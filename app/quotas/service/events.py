@@ -1,6 +1,7 @@
-"""Applies ``rows_per_day`` and ``stored_gb`` to events, without a measurement for each request.
+"""Enforces the ``rows_per_day`` and ``stored_gb`` quotas on incoming events.
 
-A project is measured every few seconds. In between, the events that were admitted are added.
+Usage is measured every few seconds rather than on every request. Events admitted since the last
+measurement are added to the cached result.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class EventQuotas:
         self._budgets: dict[str, _Budget] = {}
 
     def of(self, catalog: Catalog, project: str) -> DataQuotas:
-        """The quotas that limit a project's data, read again only after the catalog changed."""
+        """Returns a project's data quotas. The result is cached until the catalog changes."""
         revision, cached = catalog.revision(), self._quotas.get(project)
         if cached is None or cached[0] != revision:
             quotas = data_quotas_of(catalog.resources("Quota"), project)
@@ -52,14 +53,14 @@ class EventQuotas:
 
     @contextmanager
     def admit_batch(self, project: str, quotas: DataQuotas, batch: Addition) -> Iterator[None]:
-        """Reserves room for a batch that is appended inside the block.
+        """Reserves quota for a batch while the caller appends it.
 
-        Raises OverQuota if it will fit later, TooLarge if it exceeds the daily limit by itself,
-        Conflict if there will be no room, and Unavailable if the usage cannot be measured.
+        Raises OverQuota if a later retry can succeed, TooLarge if the batch alone exceeds the daily
+        limit, Conflict if the quota is exhausted, and Unavailable if usage cannot be measured.
         """
         if not quotas:
             if budget := self._budgets.get(project):
-                budget.expire()  # these events are not added to it
+                budget.expire()  # the cached usage will not include these events
             yield
             return
         budget = self._budgets.setdefault(project, _Budget(self._platform, project))
@@ -70,13 +71,13 @@ class EventQuotas:
             budget.finish(batch)
 
     def close_idle(self) -> None:
-        """Closes the logs that were opened to measure projects which no longer send events."""
+        """Closes the usage meters of projects that have stopped sending events."""
         for budget in list(self._budgets.values()):
             budget.close_if_idle()
 
 
 class _Budget:
-    """The last measurement of a project, and the events that it may not include."""
+    """Tracks a project's last measured usage and the events admitted since then."""
 
     def __init__(self, platform: Platform, project: str) -> None:
         self._project = project
@@ -90,11 +91,11 @@ class _Budget:
 
     def reserve(self, quotas: DataQuotas, batch: Addition) -> None:
         with self._lock:
-            refusal = self._refusal(quotas, batch, _MAX_AGE)
-            if refusal is not None:
-                refusal = self._refusal(quotas, batch, _MAX_AGE_TO_REFUSE)
-            if refusal is not None:
-                raise _error_of(refusal)
+            violation = self._refusal(quotas, batch, _MAX_AGE)
+            if violation is not None:
+                violation = self._refusal(quotas, batch, _MAX_AGE_TO_REFUSE)
+            if violation is not None:
+                raise _error_of(violation)
             self._in_flight = _add(self._in_flight, batch)
             self._unmeasured = _add(self._unmeasured, batch)
 
@@ -116,19 +117,19 @@ class _Budget:
             self._lock.release()
 
     def _refusal(self, quotas: DataQuotas, batch: Addition, max_age: int) -> QuotaViolation | None:
-        measured, recent, now = self._measure(max_age), self._unmeasured, self._clock.now()
+        measurement, pending, now = self._measure(max_age), self._unmeasured, self._clock.now()
         usage = replace(
-            measured,
-            rows_since=lambda start: measured.rows_since(start) + recent.rows * (start <= now),
-            log_bytes=measured.log_bytes + recent.bytes,
+            measurement,
+            rows_since=lambda start: measurement.rows_since(start) + pending.rows * (start <= now),
+            log_bytes=measurement.log_bytes + pending.bytes,
         )
-        # The size of a request says little about its size in the lake.
+        # Only check the row count: request size is a poor estimate of compressed size.
         return find_quota_violation(quotas, self._project, usage, Addition(batch.rows), now)
 
     def _measure(self, max_age: int) -> DataUsage:
         """Returns a recent measurement, or the last successful one if the lake is down."""
-        started = self._clock.now()
-        is_recent = 0 <= started - self._measured_at < max(max_age, self._pause)
+        start_time = self._clock.now()
+        is_recent = 0 <= start_time - self._measured_at < max(max_age, self._pause)
         if self._usage is not None and is_recent and not self._is_expired:
             return self._usage
         self._is_expired = False
@@ -142,7 +143,7 @@ class _Budget:
                 raise Unavailable(message, "No events were appended. Send them again.") from None
             _log.warning("%s", message)
         self._measured_at = self._clock.now()
-        self._pause = _PAUSE_FACTOR * (self._measured_at - started)
+        self._pause = _PAUSE_FACTOR * (self._measured_at - start_time)
         return self._usage
 
 
@@ -150,8 +151,8 @@ def _add(left: Addition, right: Addition) -> Addition:
     return Addition(left.rows + right.rows, left.bytes + right.bytes)
 
 
-def _error_of(refusal: QuotaViolation) -> TondoError:
-    hint = f"{refusal.hint} No event was appended."
-    if refusal.wait_s:
-        return OverQuota(refusal.what, hint, refusal.wait_s)
-    return (TooLargeForQuota if refusal.is_too_large else QuotaUsedUp)(refusal.what, hint)
+def _error_of(violation: QuotaViolation) -> TondoError:
+    hint = f"{violation.hint} No event was appended."
+    if violation.wait_s:
+        return OverQuota(violation.what, hint, violation.wait_s)
+    return (TooLargeForQuota if violation.is_too_large else QuotaUsedUp)(violation.what, hint)

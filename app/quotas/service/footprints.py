@@ -1,4 +1,4 @@
-"""Caches the footprints of tables in memory and on disk, so that only changed tables are read."""
+"""Caches table footprints (sizes and row counts), so only changed tables are reread."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tondo.features.system.files import atomic_write, unique_temporary
 
 
 class Footprints:
-    """The footprints of a lake's tables. The files in ``folder`` can be removed at any time."""
+    """A memory and disk cache of table footprints. The files in ``folder`` are safe to delete."""
 
     def __init__(self, lake: MaintainedLake, folder: Path) -> None:
         self._lake, self._folder = lake, folder

@@ -1,4 +1,4 @@
-"""Applies ``rows_per_day`` and ``stored_gb`` to files and batch predictions."""
+"""Enforces the ``rows_per_day`` and ``stored_gb`` quotas on files and batch predictions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tondo.features.reading.table import TypedRows
 
 @dataclass(frozen=True, slots=True)
 class StorageQuota:
-    """A project's data quotas. Checks raise Conflict, and do nothing if there is no quota."""
+    """Checks new data against a project's quotas. All checks pass if it has no quota."""
 
     platform: Platform
     project: str
@@ -32,7 +32,7 @@ class StorageQuota:
 
     @classmethod
     def of(cls, platform: Platform, project: str) -> StorageQuota:
-        """The limits of a project."""
+        """Loads a project's data quotas from the catalog."""
         with platform.catalog() as catalog:
             return cls(platform, project, data_quotas_of(catalog.resources("Quota"), project))
 
@@ -49,9 +49,9 @@ class StorageQuota:
             return
         with closing(UsageMeter(self.platform)) as meter:
             usage = meter.measure(self.project)
-            refusal = find_quota_violation(self.quotas, self.project, usage, addition, usage.at)
-        if refusal is not None:
-            raise QuotaUsedUp(refusal.what, f"{refusal.hint} Nothing was added.")
+            violation = find_quota_violation(self.quotas, self.project, usage, addition, usage.at)
+        if violation is not None:
+            raise QuotaUsedUp(violation.what, f"{violation.hint} Nothing was added.")
 
     def check_tables(self, tables: Iterable[pa.Table]) -> None:
         """Raises Conflict if storing the tables would exceed a quota."""
@@ -80,21 +80,21 @@ class StorageQuota:
         lake, loads_all = self.platform.lake(), again or span is not None
         intake = plan_ingest(lake, source, files, again=loads_all, **reading)
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
-        latest = self.platform.clock.now() + tolerance
-        screen = RowValidator(intake.source, latest, tolerance, intake.is_first)
+        max_event_time = self.platform.clock.now() + tolerance
+        validator = RowValidator(intake.source, max_event_time, tolerance, intake.is_first)
         with known_rows(lake, intake.source, again) as stored_rows:
             tables = (table for file in intake.todo for table in file.tables())
-            new = _size_of(
-                screen.accept(table, "", None if span else stored_rows) for table in tables
+            accepted = _size_of(
+                validator.accept(table, "", None if span else stored_rows) for table in tables
             )
-        rejected = _size_of(screen.dead)
-        if new.rows or rejected.rows:
-            rows = new.rows + rejected.rows - screen.counts["unexpected"]  # these are in both
-            self.check(Addition(rows, new.bytes + rejected.bytes))
+        rejected = _size_of(validator.dead)
+        if accepted.rows or rejected.rows:
+            rows = accepted.rows + rejected.rows - validator.counts["unexpected"]  # counted twice
+            self.check(Addition(rows, accepted.bytes + rejected.bytes))
 
 
 def _size_of(tables: Iterable[pa.Table]) -> Addition:
-    """The number of rows, and their size when compressed as in the lake."""
+    """Returns the tables' total row count and their size as compressed Parquet."""
     rows = size = 0
     for table in tables:
         if table.num_rows:

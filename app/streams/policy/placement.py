@@ -1,4 +1,4 @@
-"""Spreads workers evenly over the nodes: pure functions."""
+"""Pure functions that balance stream workers across nodes."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ def workers_to_move(placements: Mapping[str, str], nodes: Collection[str]) -> fr
     """
     load = Counter(placements.values())
     per_node, remainder = divmod(len(placements), max(len(nodes), 1))
-    fullest = sorted(nodes, key=lambda node: (-load[node], node))
-    capacity = {node: per_node + (rank < remainder) for rank, node in enumerate(fullest)}
+    nodes_by_load = sorted(nodes, key=lambda node: (-load[node], node))
+    capacity = {node: per_node + (rank < remainder) for rank, node in enumerate(nodes_by_load)}
     to_move = set()
     for worker in sorted(placements, reverse=True):
         node = placements[worker]

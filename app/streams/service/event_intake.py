@@ -1,4 +1,4 @@
-"""Appends events to the logs of an installation, from HTTP requests and from files."""
+"""Appends events from HTTP requests and files to the event logs."""
 
 from __future__ import annotations
 
@@ -27,13 +27,16 @@ from tondo.serving.logs import TRACEPARENT, Ids, log_as_json, request_context
 
 _SECOND = 1_000_000
 _log = logging.getLogger("tondo.events")
-_RETRY_HINT = "Resend the whole batch; duplicate event ids count once."
+_RETRY_HINT = "Resend the whole batch. Events are deduplicated by id."
 Rows = Sequence[Mapping[str, Any]]
 
 
 @dataclass(slots=True, eq=False)
 class _OpenLog:
-    """An open log with one appender per partition, its current users, and whether it was used."""
+    """An open event log with one appender per partition.
+
+    ``users`` is a reference count. ``used`` is true if the log was used since the last idle check.
+    """
 
     log: Any
     appenders: Sequence[SharedAppender]
@@ -55,12 +58,14 @@ class EventIntake:
         self._quotas = EventQuotas(self.platform)
 
     def push(self, source: str, body: bytes, lines: bool) -> AppendedEvents:
-        """Appends the events of a request body; returns their number and first offset by partition.
+        """Validates and appends the events in a request body.
 
-        ``remarks`` explains how local times during a DST change were resolved. Raises NotFound for
-        an unknown source, BadInput for events that do not match its schema, and the errors of
-        ``EventQuotas.admitted``, before anything is appended; Unavailable or Conflict if the log
-        cannot be written.
+        Returns the event count and first offset for each partition. ``remarks`` explains how local
+        times during a DST change were resolved.
+
+        Raises NotFound for an unknown source, BadInput for a schema mismatch, or a quota error from
+        ``EventQuotas.admit_batch``. In these cases nothing is appended. Raises Unavailable or
+        Conflict if the log cannot be written.
         """
         with self.platform.catalog() as catalog:
             stored = catalog.get("Source", source)
@@ -88,31 +93,31 @@ class EventIntake:
         return result
 
     def append(self, source: str, partition: int, rows: Rows) -> int:
-        """Appends rows that are already typed; returns the offset after the last one."""
+        """Appends already validated rows, and returns the partition's new end offset."""
         with self._open_appenders(self._source(source)) as appenders:
             return appenders[partition].append(rows) + len(rows)
 
     def settled(self, source: str) -> int:
-        """A time (UTC µs) before which all events are durable and no more will be appended."""
+        """Returns a watermark (UTC µs): all earlier events are durable and no more can arrive."""
         definition, now = self._source(source), self.platform.clock.now()
         with self._open_appenders(definition) as appenders:
             for appender in appenders:
-                appender.append([])  # after all pending appends, which are stamped before now
+                appender.append([])  # waits for pending appends, which have earlier timestamps
         return now
 
     def let_go(self) -> None:
-        """Closes logs that were not used since the last call, so that others can append to them."""
+        """Closes logs unused since the last call, so that other processes can append to them."""
         with self._mutex:
             idle = [name for name, entry in self._logs.items() if not (entry.users or entry.used)]
             for entry in self._logs.values():
                 entry.used = False
-            closed = [self._logs.pop(name) for name in idle]
-        for entry in closed:
+            idle_logs = [self._logs.pop(name) for name in idle]
+        for entry in idle_logs:
             entry.log.close()
         self._quotas.close_idle()
 
     def _source(self, name: str) -> Source:
-        """The current definition of a source, with its schema."""
+        """Returns a source's current definition, including its schema."""
         with self.platform.catalog() as catalog:
             stored = catalog.get("Source", name)
         return self._definition(stored)
@@ -131,7 +136,7 @@ class EventIntake:
 
     @contextmanager
     def _open_appenders(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
-        """The appenders of a source's log, which stays open inside the block."""
+        """Yields the appenders for a source's log, and holds the log open until the block exits."""
         timeout_s = self.platform.settings.stream.log_timeout_s
         if not self._mutex.acquire(timeout=timeout_s):
             raise Unavailable(
@@ -187,8 +192,8 @@ class EventWriter(EventIntake):
         return node_id()
 
     def _close_idle_logs(self) -> None:
-        never = threading.Event()
-        while not never.wait(self._idle_s):
+        timer = threading.Event()
+        while not timer.wait(self._idle_s):
             try:
                 self.let_go()
             except Exception as error:

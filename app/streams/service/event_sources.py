@@ -1,4 +1,4 @@
-"""Distinguishes sources that never accept events from an event writer that is not up yet."""
+"""Checks whether a source accepts pushed events, so that clients do not retry in vain."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def check_streamed(source: Source) -> None:
-    """Raises NotFound for a source without a stream."""
+    """Raises NotFound if the source has no stream."""
     if source.stream is None:
         raise NotFound(
             f"source {source.name!r} has no stream, so it does not accept events",
@@ -26,7 +26,7 @@ def check_streamed(source: Source) -> None:
 
 
 def check_no_topic(source: Source) -> None:
-    """Raises Conflict for a source whose events come from a topic."""
+    """Raises Conflict if the source consumes a Kafka topic."""
     if source.topic is not None:
         raise Conflict(
             f"the events of {source.name} come from {source.topic}", "Publish them to that topic."
@@ -35,17 +35,17 @@ def check_no_topic(source: Source) -> None:
 
 @dataclass(frozen=True, slots=True)
 class CheckedEvents:
-    """Implements EventSink: passes on Unavailable only if a retry can succeed.
+    """An EventSink that only raises Unavailable if a retry can succeed.
 
-    The event writer knows which sources take events, but it runs only while one of them has a
-    stream. So the catalog is read whenever the writer does not respond.
+    The event writer normally validates the source, but it only runs if at least one source has a
+    stream. If the writer is unavailable, the source is validated against the catalog instead.
     """
 
     platform: Platform
     writer: EventSink
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
-        """Returns the writer's result. Raises NotFound or Conflict if a retry cannot help."""
+        """Forwards events to the writer. Raises NotFound or Conflict if a retry cannot help."""
         try:
             return await self.writer.push(source, body, lines)
         except Unavailable:

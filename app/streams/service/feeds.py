@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
-    """Opens the feed of a partition whose source has a topic; the caller closes it."""
+    """Opens the Kafka feed for one partition of a source. The caller must close it."""
     from tondo.features.stream.topics.conversion import MessageConverter
     from tondo.features.stream.topics.decoding import decoder
     from tondo.features.stream.topics.feed import TopicFeed
@@ -28,19 +28,19 @@ def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
 
     platform = platform_at(Path(home))
     settings, topic = platform.settings.stream, parse_topic_url(source.name, str(source.topic))
-    conversion = MessageConverter(source, decoder(_registry(settings)))
+    converter = MessageConverter(source, decoder(_registry(settings)))
     log = platform.event_log(str(source.stream), source.partitions)
     reader = kafka_topic(settings, topic, f"{settings.log_prefix}{source.stream}")
     tolerance = platform.settings.lake.future_tolerance_s * SECOND
     history = TopicHistory(source, partition, platform.lake(), platform.clock, tolerance)
-    return TopicFeed(log, partition, reader, conversion, history)
+    return TopicFeed(log, partition, reader, converter, history)
 
 
 def open_exclusive_feed(home: str, partition: int, source: Source) -> TopicFeed:
     """Opens a partition's feed under an exclusive, machine-wide lock.
 
-    Raises Unavailable while the previous copier, which can briefly outlive its worker, holds the
-    lock.
+    Raises Unavailable if the previous consumer process still holds the lock. That process can
+    briefly outlive its worker.
     """
     _lock_until_exit(platform_at(Path(home)).home.run / "feeds" / f"{source.stream}.{partition}")
     return open_feed(home, partition, source)
@@ -54,9 +54,7 @@ def _lock_until_exit(path: Path) -> BinaryIO:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         file.close()
-        raise Unavailable(
-            "the previous copier of the topic is still running", "Try again."
-        ) from None
+        raise Unavailable("the topic's previous consumer is still running", "Try again.") from None
     return file
 
 

@@ -20,7 +20,7 @@ from tondo.features.offline.lake import Lake, Snapshot
 
 _HEALTH_TIMEOUT_S = 2.0
 _MAX_DEAD_LETTERS = 1_000_000
-"""Larger dead-letter tables are counted, but not broken down by reason."""
+"""The maximum row count for which a dead-letter table is broken down by reason."""
 _MAX_REASONS = 100
 
 
@@ -30,17 +30,23 @@ def streams(platform: Platform) -> list[ListedStream]:
     tables = frozenset[str]() if lake is None else frozenset(lake.tables())
     results: list[ListedStream] = []
     for stream, source in zip(partitions(platform), _stream_projects(platform), strict=True):
-        rows, letters = (
+        snapshot, dead_letter_snapshot = (
             _latest_snapshot(lake, name) if lake is not None and name in tables else None
             for name in (source.table, dead_letter_name(source))
         )
-        landed = None if rows is None else format_time(rows.at)
-        results.append({**stream, "landed": landed, "deadLetters": letters.rows if letters else 0})
+        committed_at = None if snapshot is None else format_time(snapshot.at)
+        results.append(
+            {
+                **stream,
+                "landed": committed_at,
+                "deadLetters": dead_letter_snapshot.rows if dead_letter_snapshot else 0,
+            }
+        )
     return results
 
 
 def partitions(platform: Platform) -> list[StreamedSource]:
-    """Every streamed source with its partitions; ``state`` is None for a silent worker."""
+    """Lists streaming sources and their partitions. Unresponsive workers have no ``state``."""
     projects = _stream_projects(platform)
     health = _health(platform, list(projects))
     return [
@@ -58,7 +64,7 @@ def partitions(platform: Platform) -> list[StreamedSource]:
 
 
 def _stream_projects(platform: Platform) -> dict[Source, str]:
-    """The project of each source with a stream."""
+    """Maps each streaming source to its project."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
     sources = ((each.definition, each.project) for each in resources)
@@ -91,7 +97,7 @@ def _latest_snapshot(lake: Lake, table: str) -> Snapshot | None:
 
 
 def _health(platform: Platform, sources: Sequence[Source]) -> dict[str, StreamWorkerHealth]:
-    """The latest metrics of the workers that respond, by name."""
+    """Fetches the latest metrics from each responsive worker, keyed by worker name."""
     cluster = platform.cluster()
     if not sources or cluster is None or not cluster.alive():
         return {}

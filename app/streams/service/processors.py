@@ -1,4 +1,4 @@
-"""Opens the stream processors of an installation and starts their workers."""
+"""Opens stream processors and starts their workers."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 
 
 def streamed_source(library: Library, stream: str) -> Source:
-    """The source of a stream.
+    """Returns the source that owns a stream.
 
-    Raises NotFound if there is none, and Conflict if several sources name the stream.
+    Raises NotFound if no source has the stream, and Conflict if several do.
     """
     sources = [source for source in library.sources() if source.stream == stream]
     if not sources:
@@ -45,8 +45,8 @@ def streamed_source(library: Library, stream: str) -> Source:
         )
     if len(sources) > 1:
         raise Conflict(
-            f"several sources have the stream {stream!r}: {', '.join(s.name for s in sources)}",
-            "Give each source a stream of its own.",
+            f"several sources use the stream {stream!r}: {', '.join(s.name for s in sources)}",
+            "Use a different stream name for each source.",
         )
     return sources[0]
 
@@ -58,9 +58,9 @@ def open_processor(
     partition: int,
     log: EventLog | None = None,
 ) -> StreamProcessor:
-    """Opens one partition's processor at its checkpoint; the caller closes it.
+    """Opens a partition's processor from its checkpoint. The caller must close it.
 
-    Raises Conflict if this process has it open already.
+    Raises Conflict if the partition is already open in this process.
     """
     from tondo.features.stream.processor import StreamProcessor
     from tondo.features.stream.snapshots import open_checkpoint
@@ -89,10 +89,10 @@ def open_processor(
 def open_local_processors(
     platform: Platform, source: Source
 ) -> Iterator[tuple[StreamProcessor, int]]:
-    """Yields in-process stream processors and their end offsets, for when no workers run.
+    """Yields an in-process processor and end offset per partition, for use without a cluster.
 
-    Only one is open at a time: the next iteration closes it. If workers may run on other nodes, it
-    leaves a snapshot for them to continue from, since the log may delete what it has read.
+    Each processor is closed before the next is opened. If workers may later run on other nodes, a
+    snapshot is saved for them to resume from, because the log may delete consumed events.
     """
     views, settings = platform.defined().views_for_source(source), platform.settings
     log: Any = platform.event_log(str(source.stream), source.partitions)
@@ -105,10 +105,10 @@ def open_local_processors(
 
 
 def checkpoint_folder(platform: Platform) -> Path:
-    """The folder of this process's checkpoints of stream partitions.
+    """Returns the folder where this process stores stream checkpoints.
 
-    On a node's own disk, checkpoints belong to one run of the cluster, and those of earlier runs
-    are removed: a new run starts from the snapshots, from which entities may have been erased.
+    Node-local checkpoints are only valid until the cluster restarts, and older ones are deleted. A
+    restarted cluster must load the snapshots instead, because entities may have been erased.
     """
     home, cluster = platform.home, platform.cluster()
     local_dir = str(home.run / "streams") if home.copied.exists() else ""
@@ -124,17 +124,17 @@ def checkpoint_folder(platform: Platform) -> Path:
 
 
 def node_id() -> str:
-    """The id of the cluster's node that this process runs on."""
+    """Returns the id of the Ray node that this process runs on."""
     import ray
 
     return str(ray.get_runtime_context().get_node_id())
 
 
 def definitions(platform: Platform) -> ActiveDefinitions:
-    """The current definitions, for a stream worker.
+    """Loads the current definitions for a stream worker.
 
-    On a cluster of several nodes they come from the control actor, because only processes on its
-    own machine can read the catalog.
+    On a multi-node cluster they are fetched from the control actor, because the catalog is only
+    readable on that actor's machine.
     """
     cluster = platform.cluster()
     if cluster is None or single_node_settings(platform.settings):
@@ -151,9 +151,9 @@ def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
     log_as_json(logging.getLogger("tondo"))
     add_log_fields(stream=stream)
     platform = platform_at(Path(home))
-    defined = definitions(platform)
-    source = streamed_source(defined.library, stream)
-    return open_processor(platform, source, defined.views_for_source(source), partition)
+    active_definitions = definitions(platform)
+    source = streamed_source(active_definitions.library, stream)
+    return open_processor(platform, source, active_definitions.views_for_source(source), partition)
 
 
 def start_worker(

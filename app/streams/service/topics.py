@@ -1,4 +1,4 @@
-"""Replays the dead letters of a topic, and resumes a stream that has stopped."""
+"""Replays a topic's dead letters and resumes stopped streams."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def replay(platform: Platform, name: str) -> ReplayedTopic:
 
 
 def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
-    """Resumes all partitions. Raises BadInput, changing nothing, if any cannot resume."""
+    """Resumes all partitions. If any cannot resume, raises BadInput and makes no changes."""
     if not any(_call_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(
             f"the offsets of {name} are still valid, and moving them would lose or repeat messages",
@@ -44,7 +44,7 @@ def _call_workers(
         source = catalog.get("Source", name).resource.definition
     if not isinstance(source, Source) or source.topic is None:
         raise Conflict(
-            f"{name} does not follow a Kafka topic",
+            f"{name} does not consume a Kafka topic",
             "Correct its rejected rows, and load or send them again.",
         )
     cluster = platform.cluster()
@@ -57,4 +57,4 @@ def _call_workers(
     except ray.exceptions.RayTaskError as error:
         raise error.cause from None
     except ray.exceptions.RayActorError:
-        raise Unavailable(f"a worker of {name} has stopped", "Run the command again.") from None
+        raise Unavailable(f"a worker for {name} has stopped", "Run the command again.") from None

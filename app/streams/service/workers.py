@@ -1,4 +1,4 @@
-"""Spreads the stream workers, one per partition, evenly over the cluster's nodes.
+"""Balances stream workers (one per partition) across the cluster's nodes.
 
 Also places the event writer. Both avoid control-only nodes, typically the Ray head, because no
 actor can restart while the head is down.
@@ -30,13 +30,13 @@ _HANDOVER_SECONDS = 30.0
 
 def working_nodes() -> list[str]:
     """Returns the ids of the live serving nodes, or of all live nodes if there are none."""
-    alive = [node for node in ray.nodes() if node["Alive"]]
-    working = [
+    live_nodes = [node for node in ray.nodes() if node["Alive"]]
+    serving_nodes = [
         node
-        for node in alive
+        for node in live_nodes
         if node["Resources"].get("CPU") and matches_selector(node, FOR_SERVING)
     ]
-    return sorted(node["NodeID"] for node in working or alive)
+    return sorted(node["NodeID"] for node in serving_nodes or live_nodes)
 
 
 class StreamWorkers:
@@ -48,7 +48,7 @@ class StreamWorkers:
         self._sources: dict[str, object] = {}
 
     def refresh(self, sources: Iterable[Source]) -> None:
-        """Tells the workers of topics whose source has changed to reload it."""
+        """Tells Kafka stream workers to reload their source if its definition has changed."""
         current = {
             name: to_data(source) if source.topic else None
             for source in sources
@@ -62,7 +62,7 @@ class StreamWorkers:
         self._sources = dict(current)
 
     def crowded(self, names: Collection[str]) -> frozenset[str]:
-        """The running workers, and the event writer, that should restart on another node."""
+        """Returns the names of the workers and event writer that should move to another node."""
         if len(ray.nodes()) < 2 or single_node_settings(self._platform.settings):
             return frozenset()
         nodes = working_nodes()
@@ -77,7 +77,7 @@ class StreamWorkers:
     def start(self, name: str) -> Any:
         """Starts a partition's worker on the least loaded node, unless it is running.
 
-        With an embedded store, the worker is tied to the node of this process.
+        With an embedded store, the worker is pinned to this process's node.
         """
         stream, _, partition = name.removeprefix(f"{STREAM}:").rpartition(":")
         local_node = str(ray.get_runtime_context().get_node_id())
@@ -95,39 +95,41 @@ class StreamWorkers:
 
 
 def hand_over(names: Collection[str]) -> None:
-    """Makes workers save snapshots and release their partitions; gives up on slow ones."""
+    """Tells workers to save snapshots and release their partitions, subject to a timeout."""
     call_workers("stop", names, _HANDOVER_SECONDS)
 
 
 def running_workers() -> list[str]:
-    """The names of the stream workers that are live or restarting."""
+    """Returns the names of the stream workers that are running or restarting."""
     return [name for name in actor_names(ray) if name.startswith(f"{STREAM}:")]
 
 
 def worker_health(
-    names: Collection[str], seconds: float = _CALL_TIMEOUT_S
+    names: Collection[str], timeout_s: float = _CALL_TIMEOUT_S
 ) -> dict[str, StreamWorkerHealth]:
     """Returns the health of each worker that responds in time, by name."""
-    return call_workers("health", names, seconds)
+    return call_workers("health", names, timeout_s)
 
 
 def trace_events(result: AppendedEvents, traceparent: str) -> None:
     """Tells the workers to trace the appended events until they reach the online store."""
     for batch in result["partitions"]:
-        with suppress(ValueError):  # a worker that does not run traces nothing
+        with suppress(ValueError):  # the worker is not running
             name = stream_actor(result["stream"], batch["partition"])
             worker = ray.get_actor(name, namespace=NAMESPACE)
             worker.follow.remote(batch["offset"] + batch["events"], traceparent)
 
 
-def call_workers(method: str, names: Collection[str], seconds: float) -> dict[str, Any]:
+def call_workers(method: str, names: Collection[str], timeout_s: float) -> dict[str, Any]:
     """Calls a method on each worker, and returns the results that arrive in time, by name."""
     calls = {}
     for name in names:
         with suppress(ValueError):
             actor = ray.get_actor(name, namespace=NAMESPACE)
             calls[getattr(actor, method).options(max_task_retries=0).remote()] = name
-    ready, _ = ray.wait(list(calls), num_returns=len(calls), timeout=seconds) if calls else ([], [])
+    ready, _ = (
+        ray.wait(list(calls), num_returns=len(calls), timeout=timeout_s) if calls else ([], [])
+    )
     results = {}
     for call in ready:
         with suppress(ray.exceptions.RayError):
