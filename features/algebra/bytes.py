@@ -1,4 +1,4 @@
-"""The binary format of partial aggregates: values with their type, and integers of any size.
+"""Binary encoding of partial aggregates: type-tagged values and variable-length integers.
 
 Every value has exactly one encoding, so equal partials have equal bytes.
 """
@@ -15,11 +15,11 @@ _FLOAT = struct.Struct("<d")
 _TIME = struct.Struct("<q")
 _TIMES = struct.Struct("<qq")
 _PLAIN_EVENT = struct.Struct("<qq2xd")
-"""The most frequent event: two times, no sequence, and a float."""
+"""The most common event layout: two timestamps, no sequence number and a float value."""
 _INLINE = 64
 """Integers from −64 to 127 take one byte."""
 _SIZE_TAG_BASE = 192
-"""A large integer starts with this plus its size in bytes; 255 means that the size follows."""
+"""A large integer's first byte is this base plus its length, or 255 if a length follows."""
 _LONG_SIZE_TAG = 255
 
 
@@ -237,5 +237,5 @@ class BinaryReader:
 
 
 def damaged_partial_error() -> DamagedData:
-    """The error for bytes that are not a valid partial."""
+    """Returns the error to raise when a partial aggregate cannot be decoded."""
     return DamagedData("a stored partial aggregate is damaged", "Materialize the view again.")

@@ -1,7 +1,7 @@
-"""Aggregations that keep many values: distinct, histogram, quantiles, and a map by group.
+"""Collection aggregations: distinct count, histogram, quantiles and group-by.
 
-Their size is limited. A partial that exceeds its limit is ``OVER`` from then on, regardless of the
-order of the events.
+Their size is bounded. A partial that exceeds its limit permanently becomes ``OVER``, regardless of
+event order.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ _BUCKETS_PER_OCTAVE = 64
 """Buckets per power of two; the middle of a bucket is within 1/128 of each of its values."""
 _ZERO_BUCKET = 0
 _OFFSET = 1_100 * _BUCKETS_PER_OCTAVE
-"""Added to bucket numbers, so that those of positive values are positive."""
+"""The bias that keeps the bucket indexes of positive values above zero."""
 _INFINITE = _OFFSET + 1_100 * _BUCKETS_PER_OCTAVE
 _NAN_BUCKET = -_INFINITE - 1
 
 
 class BoundedMap(Algebra):
-    """A map from values or groups to partials of an inner algebra, with a limit on its entries."""
+    """A size-limited map from values or groups to the partials of an inner algebra."""
 
     _bound: int
     _entry_label: str
@@ -40,7 +40,7 @@ class BoundedMap(Algebra):
         return self._with_entry(partial, nan_to_none(value), 1, order)
 
     def _with_entry(self, partial: Partial, entry: Any, value: Any, order: Order) -> Partial:
-        """The partial with one more value in an entry; None only creates the entry."""
+        """Returns a copy with ``value`` added to ``entry``. A None value only creates the entry."""
         if partial == OVER:
             return OVER
         existing = partial.get(entry)
@@ -58,7 +58,7 @@ class BoundedMap(Algebra):
         return self._checked(merged)
 
     def entries(self, partial: Partial) -> dict[Any, Any]:
-        """The entries in order. Raises ValueStateError if the limit was exceeded."""
+        """Returns the sorted entries. Raises ValueStateError if the size limit was exceeded."""
         if partial == OVER:
             raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
         return {entry: partial[entry] for entry in sorted(partial, key=entry_key)}
@@ -105,11 +105,11 @@ class Histogram(BoundedMap):
 
 
 class Quantiles(Algebra):
-    """The number of values in each bucket, with 64 buckets per power of two as in HdrHistogram.
+    """Approximates quantiles with 64 histogram buckets per power of two, like HdrHistogram.
 
-    The middle of a bucket is within 0.8 % of each of its values. DDSketch needs fewer buckets for
-    the same error, but finds them by a logarithm, whose last bit differs between libraries and
-    processors. These buckets follow from the float's own exponent and fraction.
+    The relative error is at most 0.8 %. DDSketch needs fewer buckets for the same error, but it
+    relies on logarithms, whose last bit differs between libraries and CPUs. These buckets are
+    derived directly from the float's exponent and mantissa.
     """
 
     def __init__(self, quantiles: tuple[float, ...]) -> None:
@@ -147,7 +147,7 @@ class Quantiles(Algebra):
 
 
 class Grouped(BoundedMap):
-    """A map with the inner aggregation for each group; its values are (group, value or None)."""
+    """Applies an inner aggregation per group. Inputs are (group, value or None) pairs."""
 
     _bound, _entry_label = MAX_GROUPS, "groups"
 
@@ -172,7 +172,7 @@ def nan_to_none(value: Any) -> Any:
 
 
 def entry_key(entry: Any) -> tuple[bool, Any]:
-    """Sorts entries: NaN first, then the values."""
+    """Returns a sort key that orders NaN before all other values."""
     return (False, 0) if entry is None else (True, entry)
 
 
@@ -186,7 +186,7 @@ def value_text(value: Any) -> str:
 
 
 def bucket_of(value: float) -> int:
-    """The number of a value's bucket. Numbers are ordered like the values; NaN is lowest."""
+    """Returns a value's bucket index. Indexes preserve value order, with NaN first."""
     value = float(value)
     if value != value:
         return _NAN_BUCKET
@@ -222,7 +222,7 @@ def _ldexp_or_inf(fraction: float, exponent: int) -> float:
 
 
 def nearest_rank(quantile: float, total: int) -> int:
-    """The rank of a quantile among ``total`` sorted values: ``ceil(q · n)``, at least 1."""
+    """Returns the 1-based rank of a quantile among ``total`` values: ``ceil(q · n)``."""
     return max(1, math.ceil(quantile * total))
 
 

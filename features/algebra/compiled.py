@@ -32,12 +32,14 @@ _MAX_SMALL_K = 8
 
 @dataclass(frozen=True, slots=True)
 class AggregationInput:
-    """An aggregation's input from a block of events; all arrays have the same length.
+    """An aggregation's input for a block of events, as arrays with one element per event.
 
-    ``chosen``: whether the event counts. ``values``: null where there is none. ``failed``: where
-    the value could not be computed, or None. ``groups``: the values of the column to group by, or
-    None; an event with a null group is not chosen. ``signs``: 1, or −1 for an event that cancels an
-    earlier one; None if the source has no such events.
+    Attributes:
+        chosen: Whether the event is included. Events with a null group are excluded.
+        values: The values to aggregate, which may be null.
+        failed: A mask of the events whose value could not be computed, or None.
+        groups: The group-by column, or None.
+        signs: 1 for a regular event and −1 for a retraction. None if the source has no retractions.
     """
 
     chosen: np.ndarray[Any, np.dtype[np.bool_]]
@@ -49,9 +51,10 @@ class AggregationInput:
 
 @dataclass(frozen=True, slots=True)
 class CompiledAggregation:
-    """One aggregation with its algebra; ``window`` and ``hop`` are in µs, None without a window.
+    """An aggregation bound to its algebra and compiled expressions.
 
-    ``inner`` is the algebra without support for groups, failures and canceled events.
+    ``window`` and ``hop`` are in µs, or None if the aggregation is unwindowed. ``inner`` is the
+    base algebra, without the wrappers for grouping, failures and retractions.
     """
 
     name: str
@@ -157,7 +160,7 @@ def plain_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
 
 
 def to_plain_list(array: pa.Array, dtype: DType) -> list[Any]:
-    """The array as Python values, with times in µs, 0.0 for −0.0, and lists packed."""
+    """Converts an array to Python values: timestamps to µs, −0.0 to 0.0 and lists to bytes."""
     if is_list(dtype):
         return pack_lists(array)
     if pa.types.is_timestamp(array.type):
@@ -191,9 +194,10 @@ def _base_algebra(spec: Aggregation, dtype: DType) -> Algebra:
 
 
 class _Reversible:
-    """Lets an algebra of sums cancel events: its values are pairs (value, sign).
+    """Adds support for retractions to an additive algebra. Inputs are (value, sign) pairs.
 
-    An event and its cancellation may be in different partials: once merged, they have no effect.
+    An event and its retraction may be in different partials. They cancel out when the partials are
+    merged.
     """
 
     def __init__(self, inner: Algebra) -> None:
@@ -208,7 +212,7 @@ class _Reversible:
 
 
 class _Fallible(Algebra):
-    """Partials are (failures, partial); a single failure makes the result an error."""
+    """Wraps an algebra to count failed values. Any failure turns the result into an error."""
 
     def __init__(self, inner: Algebra) -> None:
         self._inner = inner
@@ -262,10 +266,10 @@ class AggregationGroup:
 
 
 class Slots(tuple[CompiledAggregation, ...]):
-    """The aggregations of a view in order, and their groups.
+    """A view's compiled aggregations, in order, and their storage groups.
 
-    Small aggregations are always read with their group, which costs less than finding a single one.
-    An aggregation that may keep many values has a group of its own.
+    Small aggregations are read as a group, which is cheaper than locating each one. A potentially
+    large aggregation gets a dedicated group.
     """
 
     groups: tuple[AggregationGroup, ...]

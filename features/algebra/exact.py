@@ -19,7 +19,7 @@ _MANTISSA_BITS = 53
 
 
 class ScaledInt(NamedTuple):
-    """``mantissa · 2**exponent``; the mantissa is odd, or both are 0."""
+    """The exact number ``mantissa · 2**exponent``. The mantissa is odd unless both fields are 0."""
 
     mantissa: int
     exponent: int
@@ -29,7 +29,7 @@ ZERO = ScaledInt(0, 0)
 
 
 class NonFiniteCounts(NamedTuple):
-    """The numbers of NaN, +inf and −inf values."""
+    """Counts of NaN, +inf and −inf values."""
 
     nan: int = 0
     plus: int = 0
@@ -40,7 +40,7 @@ NO_SPECIALS = NonFiniteCounts()
 
 
 def normalize(mantissa: int, exponent: int) -> ScaledInt:
-    """The canonical form of ``mantissa · 2**exponent``."""
+    """Returns the canonical form of ``mantissa · 2**exponent``."""
     if mantissa == 0:
         return ZERO
     zeros = (mantissa & -mantissa).bit_length() - 1
@@ -62,7 +62,7 @@ def plus(a: ScaledInt, b: ScaledInt) -> ScaledInt:
 
 
 def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], int]:
-    """Finite floats as integer multiples of one power of two: (multiples, exponent), exactly.
+    """Losslessly converts finite floats to (integer multiples, shared base-2 exponent).
 
     The multiples are int64 if all are below 2**53, else Python integers.
     """
@@ -70,27 +70,29 @@ def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], 
         return np.zeros(0, dtype=np.int64), 0
     mantissas, exponents = np.frexp(values)
     integers = np.ldexp(mantissas, _MANTISSA_BITS).astype(np.int64)
-    lowest = integers & -integers
-    zeros = np.where(integers == 0, 0, np.frexp(lowest.astype(np.float64))[1] - 1)
-    exponent = np.where(integers == 0, 2_000, exponents.astype(np.int64) - _MANTISSA_BITS + zeros)
-    low = int(exponent.min())
-    if low == 2_000:
+    lowest_bits = integers & -integers
+    trailing_zeros = np.where(integers == 0, 0, np.frexp(lowest_bits.astype(np.float64))[1] - 1)
+    exponent = np.where(
+        integers == 0, 2_000, exponents.astype(np.int64) - _MANTISSA_BITS + trailing_zeros
+    )
+    min_exponent = int(exponent.min())
+    if min_exponent == 2_000:
         return np.zeros(len(values), dtype=np.int64), 0
-    if int(exponents[integers != 0].max()) - low <= _MANTISSA_BITS:
-        return np.ldexp(values, -low).astype(np.int64), low
-    shifts = np.where(integers == 0, 0, exponent - low)
-    odd = integers >> zeros
-    return [m << s for m, s in zip(odd.tolist(), shifts.tolist(), strict=True)], low
+    if int(exponents[integers != 0].max()) - min_exponent <= _MANTISSA_BITS:
+        return np.ldexp(values, -min_exponent).astype(np.int64), min_exponent
+    shifts = np.where(integers == 0, 0, exponent - min_exponent)
+    odd = integers >> trailing_zeros
+    return [m << s for m, s in zip(odd.tolist(), shifts.tolist(), strict=True)], min_exponent
 
 
 def total(values: Floats) -> ScaledInt:
-    """The exact sum of finite floats."""
+    """Returns the exact sum of finite floats."""
     multiples, exponent = scaled_integers(values)
     return normalize(_integer_sum(multiples), exponent)
 
 
 def _integer_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
-    """The exact sum; int64 is added in parts, because 512 values below 2**53 cannot overflow."""
+    """Returns the exact sum. Arrays are summed in chunks of 512 to avoid int64 overflow."""
     if isinstance(multiples, list):
         return sum(multiples)
     parts: Iterable[int] = (
@@ -100,7 +102,7 @@ def _integer_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
 
 
 def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
-    """``numerator / denominator · 2**exponent``, rounded once; ±inf beyond the range."""
+    """Returns ``numerator / denominator · 2**exponent``, rounded once, or ±inf on overflow."""
     try:
         if exponent >= 0:
             return (numerator << exponent) / denominator
@@ -119,7 +121,7 @@ def special_sum(specials: NonFiniteCounts) -> float | None:
 
 
 def variance(count: int, total: ScaledInt, squares: ScaledInt) -> float:
-    """The sample variance of at least two finite values from exact sums, rounded once."""
+    """Computes the sample variance from exact sums, rounding once. Requires ``count >= 2``."""
     low = min(2 * total.exponent, squares.exponent)
     squared = total.mantissa * total.mantissa << (2 * total.exponent - low)
     spread = count * (squares.mantissa << (squares.exponent - low)) - squared

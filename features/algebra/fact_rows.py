@@ -1,4 +1,4 @@
-"""Selects one row when a load of facts has several rows with the same key."""
+"""Deduplicates fact rows that share a key within one load."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tondo.features.definitions.views import FeatureView
 def fact_id(view: FeatureView) -> tuple[str, ...]:
     """Returns the columns that identify duplicate facts, or () if the view does not deduplicate.
 
-    A view with ``where``, ``by`` or ``k`` expects several rows for a key, and gets all of them.
+    A view with ``where``, ``by`` or ``k`` expects multiple rows per key, so all rows are retained.
     """
-    parts = view.aggregations.values()
-    has_several = any(a.condition is not None or a.group is not None or a.k for a in parts)
-    if not view.source.has_facts or has_several:
+    aggregations = view.aggregations.values()
+    is_multi_row = any(a.condition is not None or a.group is not None or a.k for a in aggregations)
+    if not view.source.has_facts or is_multi_row:
         return ()
     sequence = () if view.source.sequence is None else (view.source.sequence,)
     return tuple(dict.fromkeys((*view.entity.keys, HELD_SINCE, *sequence)))

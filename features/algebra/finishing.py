@@ -1,13 +1,13 @@
-"""Reads, merges and finishes packed partials in a single step.
+"""A fast path that decodes, merges and finalizes packed partials in one step.
 
-A request reads each partial once, so creating objects for them would be its largest cost. This
-module computes the common aggregations directly from the bytes, with the same results as their
-algebras, and leaves all others to the algebras. The format of partials is therefore known in two
-places, here and in bytes.py; a property test compares them. A fixed-width format would read faster,
-but needs larger cells, changes to every writer and a migration.
+A request reads each partial only once, so allocating objects would dominate its cost. Common
+aggregations are therefore computed directly from the bytes, and the rest fall back to their
+algebras. This duplicates the format in bytes.py; a property test checks that the results match. A
+fixed-width format would be faster to read, but would require larger cells, changes to every writer
+and a migration.
 
-The partials of a group are stored one after the other. Every function takes the bytes to merge and,
-for each of them, the offset of its next partial, and advances the offsets.
+A group's partials are stored contiguously. Each finisher takes the buffers to merge and the offset
+of the next partial in each buffer, and advances the offsets in place.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ from tondo.features.errors import ValueStateError
 from tondo.features.language.scalar_functions import check_int64
 
 ValueAndState = tuple[Any, str]
-"""A value and its state, as in ``Value``; creating a plain tuple takes a fifth of the time."""
+"""A (value, state) pair like ``Value``. A plain tuple is five times faster to create."""
 Finisher = Callable[[list[bytes], list[int]], ValueAndState]
 
 _EMPTY: ValueAndState = (None, "empty")
 _ERROR: ValueAndState = (None, "error")
 _ZERO = 64
-"""The byte for 0; other small integers are this plus their value (see bytes.py)."""
+"""The encoding of 0, and the bias added to single-byte integers (see bytes.py)."""
 _SMALL = 128
 """A first byte of ``_ZERO + _SMALL + n`` starts an integer of ``n`` bytes."""
 _LONG = 191
 _FLOAT, _NONE = ord("f"), ord("n")
 _float_at = struct.Struct("<d").unpack_from
 _EVENT = struct.Struct("<xq8x2sd")
-"""A single event of ``Ends``: its time, the types of its sequence and value, and a float value."""
+"""The layout of one ``Ends`` event: timestamp, sequence and value type tags, and a float."""
 _event_at = _EVENT.unpack_from
 _PLAIN = b"nf"
 _from_bytes = int.from_bytes
@@ -56,7 +56,7 @@ _DECODE_ERRORS = (IndexError, ValueError, struct.error)
 
 
 def finisher_for(slot: CompiledAggregation) -> Finisher:
-    """The function that finishes an aggregation."""
+    """Returns the function that computes an aggregation's value from packed partials."""
     algebra, kind = slot.algebra, slot.spec.kind
     if isinstance(algebra, Count):
         return _count
@@ -199,7 +199,7 @@ def _first_or_last(algebra: Ends, *, is_last: bool) -> Finisher:
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
-        best, chosen = None, None
+        best_time, best_value = None, None
         for i, data in enumerate(buffers):
             offset = offsets[i]
             if data[offset] == _ZERO:
@@ -208,20 +208,20 @@ def _first_or_last(algebra: Ends, *, is_last: bool) -> Finisher:
             if len(data) < offset + _EVENT.size:
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
-            time, kinds, value = _event_at(data, offset)
-            if kinds != _PLAIN or time == best:  # a sequence, no float, or a tie
+            time, type_tags, value = _event_at(data, offset)
+            if type_tags != _PLAIN or time == best_time:  # a sequence, no float, or a tie
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
             offsets[i] = offset + _EVENT.size
-            if best is None or (time > best) == is_last:
-                best, chosen = time, value
-        return _EMPTY if best is None else (chosen, "value")
+            if best_time is None or (time > best_time) == is_last:
+                best_time, best_value = time, value
+        return _EMPTY if best_time is None else (best_value, "value")
 
     return finish
 
 
 def _read_large_int(data: bytes, offset: int) -> tuple[int, int]:
-    """An integer of more than one byte, and the offset after it."""
+    """Decodes a multi-byte integer and returns (value, next offset)."""
     source = BinaryReader(data, offset)
     return source.whole(), source.offset
 
@@ -242,7 +242,7 @@ class GroupReader:
         self._times = struct.Struct(f"<{len(group.members)}q")
 
     def since(self, cells: Sequence[OpenCell], start: int) -> list[ValueAndState]:
-        """The values over the events from ``start`` (µs) on. Raises DamagedData."""
+        """Aggregates the events at or after ``start`` (µs). Raises DamagedData if corrupt."""
         buffers: list[bytes] = []
         offsets: list[int] = []
         try:
@@ -285,14 +285,14 @@ class GroupReader:
         oldest = min(newest)
         if oldest != NEVER and q - oldest <= ttl:
             return values, oldest + ttl + 1
-        results, until = [], FOREVER
+        results, next_expiry = [], FOREVER
         for value, time in zip(values, newest, strict=True):
             if time != NEVER and q - time > ttl:
                 value = EXPIRED
             elif time != NEVER:
-                until = min(until, time + ttl + 1)
+                next_expiry = min(next_expiry, time + ttl + 1)
             results.append(value)
-        return results, until
+        return results, next_expiry
 
     def _newest(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
         times = [self._times.unpack_from(*at) for at in zip(buffers, offsets, strict=True)]

@@ -1,4 +1,4 @@
-"""The approximate number of distinct values: HyperLogLog with 4,096 registers.
+"""Approximate distinct counts using HyperLogLog with 4,096 registers.
 
 A register holds the highest rank of its values. A maximum does not depend on the order or
 partitioning of the values, so all engines produce the same bytes. The estimator is Ertl's improved
@@ -28,15 +28,15 @@ _BITS = 12
 REGISTERS = 1 << _BITS
 _RANK_BITS = 64 - _BITS
 RANKS = _RANK_BITS + 2
-"""A register holds 0 (no value) to 53."""
+"""The number of possible register values, from 0 (empty) to 53."""
 _PAIR = np.dtype([("register", "<u2"), ("rank", "u1")])
 _MAX_SPARSE_REGISTERS = REGISTERS // _PAIR.itemsize
-"""Up to this many registers are stored as pairs, which then take no more space than all ranks."""
+"""The maximum number of nonzero registers for which the sparse encoding saves space."""
 _ALPHA = 0.7213475204444817  # 1 / (2 ln 2)
 
 
 class HyperLogLog(Algebra):
-    """Partials are bytes: pairs of a register and its rank, or the ranks of all registers."""
+    """A HyperLogLog sketch, stored as sparse (register, rank) pairs or a dense array of ranks."""
 
     def empty(self) -> Partial:
         return b""
@@ -71,9 +71,9 @@ def register_and_rank(value: Any) -> tuple[int, int]:
     """Hashes a value to a register and a rank; rank n ≥ 1 has probability 2⁻ⁿ."""
     out = BinaryWriter()
     out.value(nan_to_none(value))
-    number = int.from_bytes(blake2b(out.done(), digest_size=8).digest(), "big")
-    rest = number & ((1 << _RANK_BITS) - 1)
-    return number >> _RANK_BITS, _RANK_BITS - rest.bit_length() + 1
+    digest = int.from_bytes(blake2b(out.done(), digest_size=8).digest(), "big")
+    rank_bits = digest & ((1 << _RANK_BITS) - 1)
+    return digest >> _RANK_BITS, _RANK_BITS - rank_bits.bit_length() + 1
 
 
 def estimates(counts: NDArray[np.int64]) -> NDArray[np.int64]:
@@ -87,21 +87,21 @@ def estimates(counts: NDArray[np.int64]) -> NDArray[np.int64]:
 
 
 def _sigma(x: Floats) -> Floats:
-    """x + Σ 2ᵏ⁻¹ x^(2ᵏ), from k = 1 until the sum no longer changes; infinite at 1."""
-    total, power, before = x.copy(), 1.0, np.full_like(x, -1.0)
+    """Computes Ertl's σ(x) = x + Σ 2ᵏ⁻¹ x^(2ᵏ), k ≥ 1, to convergence. σ(1) is infinite."""
+    total, power, previous = x.copy(), 1.0, np.full_like(x, -1.0)
     total[x == 1.0] = np.inf
-    while not np.array_equal(total, before):
-        x, before = x * x, total
+    while not np.array_equal(total, previous):
+        x, previous = x * x, total
         total, power = total + x * power, power * 2.0
     return total
 
 
 def _tau(x: Floats) -> Floats:
-    """(1 − x − Σ 2⁻ᵏ (1 − x^(2⁻ᵏ))²) / 3, from k = 1 until the sum no longer changes."""
+    """Computes Ertl's τ(x) = (1 − x − Σ 2⁻ᵏ (1 − x^(2⁻ᵏ))²) / 3, k ≥ 1, to convergence."""
     edge = (x == 0.0) | (x == 1.0)
-    total, power, before = 1.0 - x, 1.0, np.full_like(x, -1.0)
-    while not np.array_equal(total, before):
-        x, before, power = np.sqrt(x), total, power * 0.5
+    total, power, previous = 1.0 - x, 1.0, np.full_like(x, -1.0)
+    while not np.array_equal(total, previous):
+        x, previous, power = np.sqrt(x), total, power * 0.5
         total = total - (1.0 - x) * (1.0 - x) * power
     return np.where(edge, 0.0, total / 3.0)
 
@@ -116,11 +116,11 @@ def _unpack(partial: bytes) -> Registers:
 
 
 def _pack(registers: Registers) -> bytes:
-    numbers = np.flatnonzero(registers)
-    if len(numbers) > _MAX_SPARSE_REGISTERS:
+    indexes = np.flatnonzero(registers)
+    if len(indexes) > _MAX_SPARSE_REGISTERS:
         return registers.tobytes()
-    pairs = np.empty(len(numbers), dtype=_PAIR)
-    pairs["register"], pairs["rank"] = numbers, registers[numbers]
+    pairs = np.empty(len(indexes), dtype=_PAIR)
+    pairs["register"], pairs["rank"] = indexes, registers[indexes]
     return pairs.tobytes()
 
 

@@ -17,12 +17,12 @@ from tondo.features.algebra.exact import NO_SPECIALS, ZERO, NonFiniteCounts, Sca
 from tondo.features.language.scalar_functions import check_int64
 
 Order = tuple[int, int, Any]
-"""The sort key of an event: event time and available time (µs), and its sequence."""
+"""An event's sort key: (event time in µs, available time in µs, sequence number)."""
 Partial = Any
 
 
 class Algebra(Protocol):
-    """One aggregation over values of one type."""
+    """The operations that define a mergeable aggregation."""
 
     def empty(self) -> Partial:
         """Returns an empty partial."""
@@ -37,7 +37,7 @@ class Algebra(Protocol):
         ...
 
     def finish(self, partial: Partial) -> Any:
-        """Returns the final value. Raises ValueStateError if its state is ``error``."""
+        """Returns the final value. Raises ValueStateError if it cannot be computed."""
         ...
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
@@ -87,7 +87,7 @@ class IntSum(Algebra):
         return a[0] + b[0], a[1] + b[1]
 
     def finish(self, partial: tuple[int, int]) -> int | float | None:
-        """The sum, or the mean, rounded once. ValueStateError for a sum beyond int64."""
+        """Returns the sum or mean. Raises ValueStateError if the sum overflows int64."""
         count, total = partial
         if count == 0:
             return None
@@ -102,7 +102,7 @@ class IntSum(Algebra):
 
 
 class FloatSum(Algebra):
-    """The sum or mean of floats, as (count, exact sum of the finite ones, count of the others)."""
+    """The sum or mean of floats. Partials are (count, exact finite sum, non-finite counts)."""
 
     def __init__(self, kind: str) -> None:
         self._mean = kind == "mean"
@@ -120,7 +120,7 @@ class FloatSum(Algebra):
         return a[0] + b[0], exact.plus(a[1], b[1]), merge_specials(a[2], b[2])
 
     def finish(self, partial: Partial) -> float | None:
-        """The sum or mean, rounded once."""
+        """Returns the correctly rounded sum or mean, or None if there are no values."""
         count, total, specials = partial
         if count == 0:
             return None
@@ -139,9 +139,10 @@ class FloatSum(Algebra):
 
 
 class Variance(Algebra):
-    """The sample variance or its root, as (count, exact sum, exact sum of squares, specials).
+    """The sample variance or standard deviation.
 
-    Integers are summed as exactly as floats.
+    Partials are (count, sum, sum of squares, non-finite counts). Both sums are exact, for integers
+    and floats alike.
     """
 
     def __init__(self, kind: str) -> None:
@@ -163,7 +164,7 @@ class Variance(Algebra):
         return a[0] + b[0], total, squares, merge_specials(a[3], b[3])
 
     def finish(self, partial: Partial) -> float | None:
-        """The variance or its root; None below two values, NaN if one is not finite."""
+        """Returns the result, None for fewer than two values, or NaN for non-finite input."""
         count, total, squares, specials = partial
         if count < 2:
             return None
@@ -182,7 +183,7 @@ class Variance(Algebra):
 
 
 class Extreme(Algebra):
-    """The smallest or largest value, in a tuple; NaN if any value is NaN."""
+    """The minimum or maximum, with NaN propagated. Partials are tuples of zero or one value."""
 
     def __init__(self, kind: str) -> None:
         self._greatest = kind == "max"
@@ -212,9 +213,9 @@ class Extreme(Algebra):
 
 
 class Ends(Algebra):
-    """The first or last ``k`` values, with the sort keys of their events; duplicates count.
+    """The first or last ``k`` values in event order, including duplicates.
 
-    ``unpack`` restores values that are kept in another form, as lists are.
+    ``unpack`` decodes values that are stored in packed form, such as lists.
     """
 
     def __init__(
@@ -243,7 +244,7 @@ class Ends(Algebra):
         return tuple(events[: self._k])
 
     def finish(self, partial: Partial) -> Any:
-        """The value, or a list: oldest first for ``first``, newest first for ``last``."""
+        """Returns one value, or a list if ``k`` is set. ``last`` lists the newest value first."""
         if not partial:
             return None
         if self._unpack is not None:
@@ -288,13 +289,13 @@ class TopK(Algebra):
 
 
 def to_scaled_int(value: float) -> ScaledInt:
-    """A finite number as a scaled integer."""
+    """Losslessly converts a finite number to a scaled integer."""
     numerator, denominator = value.as_integer_ratio()
     return exact.normalize(numerator, 1 - denominator.bit_length())
 
 
 def with_special(specials: NonFiniteCounts, value: float) -> NonFiniteCounts:
-    """The counts with one more NaN or infinity."""
+    """Returns new counts that include ``value``, which is NaN or infinite."""
     kind = "nan" if value != value else "plus" if value > 0 else "minus"
     return specials._replace(**{kind: getattr(specials, kind) + 1})
 
@@ -312,12 +313,12 @@ def is_nan(value: Any) -> bool:
 
 
 def value_key(value: Any) -> tuple[bool, Any]:
-    """Sorts values of one type: NaN lowest, text by code point, false before true, lists packed."""
+    """Returns a sort key that orders NaN first and other values in their natural order."""
     return (False, 0) if is_nan(value) else (True, value)
 
 
 def event_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
-    """Sorts events: event time, available time, sequence (null lowest), value."""
+    """Returns a sort key of event time, available time, sequence (nulls first) and value."""
     time, available, sequence, value = event
     sequence_key = (False, 0) if sequence is None else (True, sequence)
     return time, available, sequence_key, value_key(value)

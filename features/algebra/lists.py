@@ -1,4 +1,4 @@
-"""Packs lists into bytes that sort like the lists: element by element, shorter lists first.
+"""An order-preserving binary encoding of lists, which sort lexicographically.
 
 Null is the lowest element, then NaN. Aggregations store lists in this form, so ties need no special
 code, and an embedding takes eight bytes per number. Equal lists have equal bytes.
@@ -19,37 +19,39 @@ from tondo.features.values.dtypes import DType
 
 _SIGN, _REST = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
 _NULL, _NAN = 0, 1
-"""Both sort below every other float."""
+"""The encodings of null and NaN, which sort before every other float."""
 _NULLABLE_INT = np.dtype([("valid", "u1"), ("number", ">u8")])
 _STRING_TAG, _NULL_TAG, _ZERO, _END = b"\2", b"\1", b"\0\xff", b"\0\1"
 """The first byte of a string and of a null, an escaped zero byte, and the end of an element."""
 
 
 def pack_lists(lists: pa.Array) -> list[bytes | None]:
-    """The packed form of every list; None for null."""
+    """Encodes each list as order-preserving bytes. Null lists become None."""
     sizes = pc.list_value_length(lists).fill_null(0).to_numpy(zero_copy_only=False)
     ends = np.concatenate([[0], np.cumsum(sizes, dtype=np.int64)])
     items = lists.flatten()
     if pa.types.is_string(items.type):
-        texts = [_pack_string(text) for text in items.to_pylist()]
-        encodings = [b"".join(texts[start:end]) for start, end in pairwise(ends.tolist())]
+        strings = [_pack_string(text) for text in items.to_pylist()]
+        encodings = [b"".join(strings[start:end]) for start, end in pairwise(ends.tolist())]
     else:
         numbers = _pack_floats(items) if pa.types.is_floating(items.type) else _pack_ints(items)
         data, width = numbers.tobytes(), numbers.itemsize
         encodings = [data[start:end] for start, end in pairwise((ends * width).tolist())]
     valid = lists.is_valid().to_pylist()
-    return [form if is_valid else None for form, is_valid in zip(encodings, valid, strict=True)]
+    return [
+        encoding if is_valid else None for encoding, is_valid in zip(encodings, valid, strict=True)
+    ]
 
 
 def sortable(values: pa.Array) -> pa.Array:
-    """The values, with lists in their packed form, because Arrow cannot sort lists."""
+    """Packs a list array into bytes so that Arrow can sort it. Other arrays are unchanged."""
     return (
         pa.array(pack_lists(values), pa.large_binary()) if pa.types.is_list(values.type) else values
     )
 
 
 def unpacker(dtype: DType) -> Callable[[bytes], list[Any]]:
-    """The function that unpacks lists of a type; times are in µs."""
+    """Returns the decoder for packed lists of ``dtype``. Timestamps are decoded as µs."""
     return _UNPACK.get(dtype, _unpack_ints)
 
 
@@ -67,19 +69,21 @@ def _unpack_strings(data: bytes) -> list[Any]:
 
 
 def _pack_floats(items: pa.Array) -> npt.NDArray[Any]:
-    """The bits of floats in an order-preserving form; −0.0 becomes 0.0."""
+    """Encodes floats as order-preserving unsigned integers, normalizing −0.0 to 0.0."""
     values = items.fill_null(0.0).to_numpy(zero_copy_only=False) + 0.0
     bits = values.view(np.uint64)
-    forms: npt.NDArray[Any] = np.where(bits & _SIGN, ~bits, bits | _SIGN).astype(">u8")
-    forms[np.isnan(values)] = _NAN
-    forms[items.is_null().to_numpy(zero_copy_only=False)] = _NULL
-    return forms
+    encodings: npt.NDArray[Any] = np.where(bits & _SIGN, ~bits, bits | _SIGN).astype(">u8")
+    encodings[np.isnan(values)] = _NAN
+    encodings[items.is_null().to_numpy(zero_copy_only=False)] = _NULL
+    return encodings
 
 
 def _unpack_floats(data: bytes) -> list[Any]:
-    form = np.frombuffer(data, ">u8").astype(np.uint64)
-    values: list[Any] = np.where(form & _SIGN, form & _REST, ~form).view(np.float64).tolist()
-    for index in np.flatnonzero(form == _NULL).tolist():
+    encodings = np.frombuffer(data, ">u8").astype(np.uint64)
+    values: list[Any] = (
+        np.where(encodings & _SIGN, encodings & _REST, ~encodings).view(np.float64).tolist()
+    )
+    for index in np.flatnonzero(encodings == _NULL).tolist():
         values[index] = None
     return values
 
@@ -95,11 +99,11 @@ def _pack_ints(items: pa.Array) -> npt.NDArray[Any]:
 
 
 def _unpack_ints(data: bytes) -> list[Any]:
-    form = np.frombuffer(data, _NULLABLE_INT)
-    numbers = (form["number"].astype(np.uint64) ^ _SIGN).view(np.int64).tolist()
+    encodings = np.frombuffer(data, _NULLABLE_INT)
+    numbers = (encodings["number"].astype(np.uint64) ^ _SIGN).view(np.int64).tolist()
     return [
         number if valid else None
-        for number, valid in zip(numbers, form["valid"].tolist(), strict=True)
+        for number, valid in zip(numbers, encodings["valid"].tolist(), strict=True)
     ]
 
 

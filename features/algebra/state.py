@@ -1,16 +1,14 @@
-"""The aggregated events of one entity in one view, and their packed form in the online store.
+"""Per-entity aggregation state and its packed representation in the online store.
 
-Events are aggregated in *tiles*: one partial for each hop of a window, or a single one without a
-window. Events that have not happened yet (schedules) wait separately until their event time.
+Events are aggregated into *tiles*: one partial per hop, or a single partial for an unwindowed
+aggregation. Future events, such as schedules, are buffered until their event time.
 
-A packed cell holds the *suffixes* of the tiles: the partial of each hop merged with all later ones.
-A read finds the start of its window by bisection and decodes one partial, whatever the aggregation,
-and nothing has to be subtracted when a hop leaves the window. The partials of a group are stored
-side by side, so one bisection finds them all.
+A packed cell stores *suffix* aggregates: each hop's partial merged with all later hops. A read
+finds the window start by binary search and decodes a single partial, so nothing has to be
+subtracted when a hop expires. A group's partials are contiguous, so one search finds them all.
 
-The cell of a head is rewritten often, while events are added to the latest hop. It therefore stores
-that hop separately: the other suffixes exclude it, and a read merges the two. All but the latest
-hop can then be packed once.
+Head cells are rewritten frequently as events arrive in the latest hop. That hop is therefore stored
+separately and merged at read time, so the earlier hops only need to be packed once.
 """
 
 from __future__ import annotations
@@ -31,13 +29,13 @@ from tondo.features.errors import DamagedData
 from tondo.features.values.windows import floor_to, window_start
 
 FORMAT, HEAD_FORMAT = 1, 2
-"""The formats of a tail's cell and of a head's, which stores the latest hop separately."""
+"""Format tags for tail cells and head cells. A head cell stores its latest hop separately."""
 NEVER = -(1 << 63)
 _HINT = "Materialize the view again."
 _HOP_BYTES, _OFFSET_BYTES = 8, 4
 _OFFSET = struct.Struct("<I")
 _HOPS_HEADER = struct.Struct("<Iq")
-"""The number of hops, and the first of them."""
+"""The hop count and the first hop's start time."""
 FutureEvents = list[tuple[Order, tuple[Any, ...]]]
 Tiles = Sequence[dict[int, Partial]]
 """Partials, indexed by aggregation and then by hop start (µs)."""
@@ -46,7 +44,7 @@ Tiles = Sequence[dict[int, Partial]]
 class EntityState:
     """The tiles of one entity in one view. Events can be added in any order.
 
-    ``newest`` is the latest available_at among them, in µs.
+    ``newest`` is the latest available_at of any added event, in µs.
     """
 
     __slots__ = ("_closed", "_slots", "newest", "tiles", "waiting")
@@ -59,7 +57,7 @@ class EntityState:
         self._closed: dict[int, ClosedHops] = {}
 
     def add(self, row: EventRow) -> None:
-        """Adds an event; it waits if its event time is after its available_at."""
+        """Adds an event, or buffers it if its event time is later than its available_at."""
         time, available, _ = row.order
         self.newest = max(self.newest, available)
         if time <= available:
@@ -68,7 +66,7 @@ class EntityState:
             self.waiting.append((row.order, row.values))
 
     def merge(self, number: int, hop: int, tile: Partial) -> None:
-        """Merges a tile into the tile of aggregation ``number`` for a hop (µs)."""
+        """Merges ``tile`` into aggregation ``number`` at the hop that starts at ``hop`` (µs)."""
         tiles, slot = self.tiles[number], self._slots[number]
         self._invalidate(number, hop)
         existing = tiles.get(hop)
@@ -80,10 +78,10 @@ class EntityState:
             tiles[hop] = slot.algebra.merge(existing, tile)
 
     def settle(self, settled: int) -> None:
-        """Moves waiting events that have happened to tiles, and drops tiles outside all windows.
+        """Aggregates buffered events that are now due, and drops expired tiles.
 
-        ``settled`` (µs) is the earliest time for which values will be read from now on. For a head
-        that is ``newest + 1``, so that its bytes depend only on the entity's own events.
+        ``settled`` (µs) is the lower bound on future query times. Heads pass ``newest + 1``, so
+        that a cell's bytes depend only on its entity's events.
         """
         if self.waiting:
             due = [event for event in self.waiting if event[0][0] < settled]
@@ -101,20 +99,22 @@ class EntityState:
                 expired_hops = [hop for hop in tiles if hop < start]
                 for hop in expired_hops:
                     del tiles[hop]
-                if expired_hops:  # perhaps even the latest: an event can arrive after its window
+                if expired_hops:  # may include the latest hop, if an event arrived very late
                     self._closed.pop(self._slots.places[number][0], None)
 
     def _settle(self, order: Order, values: tuple[Any, ...]) -> None:
-        for number, value in enumerate(values):
+        for slot_index, value in enumerate(values):
             if value is not None:
-                slot = self._slots[number]
-                self._invalidate(number, 0 if slot.hop is None else floor_to(order[0], slot.hop))
-                add_to_tiles(slot, self.tiles[number], value, order)
+                slot = self._slots[slot_index]
+                self._invalidate(
+                    slot_index, 0 if slot.hop is None else floor_to(order[0], slot.hop)
+                )
+                add_to_tiles(slot, self.tiles[slot_index], value, order)
 
-    def _invalidate(self, number: int, hop: int) -> None:
+    def _invalidate(self, slot_index: int, hop: int) -> None:
         """Drops the cached bytes of a group if a hop other than the latest is about to change."""
         if self._closed:
-            group = self._slots.places[number][0]
+            group = self._slots.places[slot_index][0]
             closed = self._closed.get(group)
             if closed is not None and closed.latest != hop:
                 del self._closed[group]
@@ -135,21 +135,23 @@ class EntityState:
         starts = accumulate(map(len, blocks[:-1]), initial=header.size)
         return header.pack(kind, len(blocks), *starts) + b"".join(blocks)
 
-    def _pack_head_group(self, number: int) -> bytes:
-        group = self._slots.groups[number]
+    def _pack_head_group(self, group_index: int) -> bytes:
+        group = self._slots.groups[group_index]
         if group.hop is None:
             return _pack_unwindowed(group, self.tiles)
-        closed, out = self._closed_hops(number), BinaryWriter()
+        closed, out = self._closed_hops(group_index), BinaryWriter()
         if closed.latest is not None:
             for index, algebra in zip(group.members, group.algebras, strict=True):
                 tile = self.tiles[index].get(closed.latest)
                 algebra.write(algebra.empty() if tile is None else tile, out)
         return closed.packed + out.done()
 
-    def _closed_hops(self, number: int) -> ClosedHops:
-        closed = self._closed.get(number)
+    def _closed_hops(self, group_index: int) -> ClosedHops:
+        closed = self._closed.get(group_index)
         if closed is None:
-            closed = self._closed[number] = pack_closed_hops(self._slots.groups[number], self.tiles)
+            closed = self._closed[group_index] = pack_closed_hops(
+                self._slots.groups[group_index], self.tiles
+            )
         return closed
 
     def dump(self) -> bytes:
@@ -172,7 +174,7 @@ class EntityState:
 
     @classmethod
     def load(cls, slots: Slots, data: bytes) -> EntityState:
-        """Restores the state from ``dump``. Raises DamagedData."""
+        """Deserializes the output of ``dump``. Raises DamagedData if it is corrupt."""
         state, source = cls(slots), BinaryReader(data)
         state.newest = source.time()
         for slot, tiles in zip(slots, state.tiles, strict=True):
@@ -205,14 +207,14 @@ def add_to_tiles(
 
 
 def newest_event_time(newest: int, value: Any, order: Order) -> int:
-    """The newest event time (µs) after adding a value; in a group, None does not count."""
+    """Returns the latest event time (µs) after adding a value, ignoring grouped nulls."""
     if isinstance(value, tuple) and value[1] is None:
         return newest
     return max(newest, order[0])
 
 
 class OpenCell:
-    """A packed cell, decoded on demand and only once. Raises DamagedData."""
+    """A lazily decoded view of a packed cell. Raises DamagedData if the cell is corrupt."""
 
     __slots__ = ("_blocks", "_data", "_decoded", "_is_head", "slots", "waiting")
 
@@ -235,17 +237,14 @@ class OpenCell:
         self.waiting: FutureEvents = [] if is_empty else _read_waiting(BinaryReader(data, waiting))
 
     def whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
-        """The partials of a group without a window, and the newest event time in each (µs).
-
-        None if the group is empty.
-        """
+        """Returns an unwindowed group's partials and latest event times (µs), or None if empty."""
         if number not in self._decoded:
             self._decoded[number] = self._read_unwindowed(number)
         decoded: tuple[list[Partial], tuple[int, ...]] | None = self._decoded[number]
         return decoded
 
     def since(self, number: int, start: int) -> list[Partial] | None:
-        """The partials of a group over all hops from ``start`` (µs) on; None if there are none."""
+        """Returns a group's partials merged over the hops from ``start`` (µs), or None if empty."""
         hops, offset_table = self._decoded.get(number) or self._read_hops(number)
         index = bisect_left(hops, start)
         if index == len(hops):
@@ -267,15 +266,15 @@ class OpenCell:
         self, number: int, start: int, buffers: list[bytes], offsets: list[int]
     ) -> None:
         """Appends the bytes and offsets of the partials that ``since`` would merge, if any."""
-        data, at = self._data, self._blocks[number]
-        if at + _OFFSET_BYTES == self._blocks[number + 1]:
+        data, block_start = self._data, self._blocks[number]
+        if block_start + _OFFSET_BYTES == self._blocks[number + 1]:
             return
-        count, earliest = _HOPS_HEADER.unpack_from(data, at)
-        offset_table = at + _OFFSET_BYTES + _HOP_BYTES * count
+        count, earliest = _HOPS_HEADER.unpack_from(data, block_start)
+        offset_table = block_start + _OFFSET_BYTES + _HOP_BYTES * count
         partials = offset_table + _OFFSET_BYTES * count
         index = 0
         if earliest < start:
-            index = bisect_left(_hops(data[at + _OFFSET_BYTES : offset_table]), start)
+            index = bisect_left(_hops(data[block_start + _OFFSET_BYTES : offset_table]), start)
             if index == count:
                 return
         buffers.append(data)
@@ -296,22 +295,25 @@ class OpenCell:
             buffers.append(self._data)
             offsets.append(start)
 
-    def _read_unwindowed(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
-        start = self._blocks[number]
-        if start == self._blocks[number + 1]:
+    def _read_unwindowed(self, group_index: int) -> tuple[list[Partial], tuple[int, ...]] | None:
+        start = self._blocks[group_index]
+        if start == self._blocks[group_index + 1]:
             return None
-        source, algebras = BinaryReader(self._data, start), self.slots.groups[number].algebras
+        source, algebras = BinaryReader(self._data, start), self.slots.groups[group_index].algebras
         newest = source.many_times(len(algebras))
         return [algebra.read(source) for algebra in algebras], newest
 
-    def _read_hops(self, number: int) -> tuple[Sequence[int], int]:
-        """The hops of a group (µs), and where the offsets of their partials are stored."""
-        at, data = self._blocks[number], self._data
-        count = int.from_bytes(data[at : at + 4], "little")
-        offset_table = at + 4 + _HOP_BYTES * count
+    def _read_hops(self, group_index: int) -> tuple[Sequence[int], int]:
+        """Returns a group's hop start times (µs) and the location of its offset table."""
+        block_start, data = self._blocks[group_index], self._data
+        count = int.from_bytes(data[block_start : block_start + 4], "little")
+        offset_table = block_start + 4 + _HOP_BYTES * count
         if offset_table + _OFFSET_BYTES * count > len(data):
             raise DamagedData("a stored cell is truncated", _HINT)
-        hops = self._decoded[number] = _hops(data[at + 4 : offset_table]), offset_table
+        hops = self._decoded[group_index] = (
+            _hops(data[block_start + 4 : offset_table]),
+            offset_table,
+        )
         return hops
 
 
@@ -392,12 +394,15 @@ _NONE_WAITING = _pack_waiting([])
 
 @dataclass(frozen=True, slots=True)
 class ClosedHops:
-    """The bytes of a group without its ``latest`` hop (µs; None if there are no tiles).
+    """A cached encoding of all of a group's hops except the latest.
 
-    Nearly every event belongs to the latest hop. The others are therefore packed once, and again
-    only if a late event changes one of them or one leaves its window.
-    ``packed`` is for a cell and lacks only the latest partials, which follow it. ``dumped`` is for
-    a checkpoint, by member, and lacks only the latest tile.
+    Nearly all events fall in the latest hop, so earlier hops are repacked only when one expires or
+    receives a late event.
+
+    Attributes:
+        latest: The start of the latest hop (µs), or None if there are no tiles.
+        packed: The cell encoding, to which the latest partials are appended.
+        dumped: Each member's checkpoint encoding, excluding its latest tile.
     """
 
     latest: int | None
@@ -406,7 +411,7 @@ class ClosedHops:
 
 
 def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
-    """The bytes of a group that do not depend on its latest hop."""
+    """Encodes all of a group's hops except the latest."""
     hops = hops_of(group, tiles)
     earlier = hops[:-1]
     packed = pack_hops(hops, suffixes(group, tiles, earlier))
@@ -418,7 +423,7 @@ def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
 
 
 def hops_of(group: AggregationGroup, tiles: Tiles) -> list[int]:
-    """The hops in which a group has tiles, in order."""
+    """Returns the sorted start times of a group's non-empty hops."""
     return sorted({hop for index in group.members for hop in tiles[index]})
 
 
@@ -434,10 +439,10 @@ def suffixes(group: AggregationGroup, tiles: Tiles, hops: Sequence[int]) -> list
 
 
 def pack_hops(hops: Sequence[int], parts: Sequence[bytes]) -> bytes:
-    """Packs the hops, the offset of each hop's part, and the parts.
+    """Packs the hop start times, an offset table and each hop's encoded partials.
 
-    The last part may be added later. Consecutive equal parts are stored once, because a last value
-    belongs to many hops.
+    The caller may append the final part later. Consecutive identical parts, which are common for
+    ``last``, are stored only once.
     """
     count, offsets, unique_parts, end = len(hops), [], [], 0
     for part, following in zip_longest(parts, parts[1:]):

@@ -1,7 +1,7 @@
-"""The values of a view for one entity at one time, from its packed cells.
+"""Computes an entity's point-in-time feature values from its packed cells.
 
-This module uses the algebra of each aggregation and covers every case. Requests use the faster
-``GroupReader`` unless a cell has waiting events.
+This is the general implementation, based on each aggregation's algebra. Requests use the faster
+``GroupReader`` unless a cell contains future events.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tondo.features.values.windows import window_start
 
 
 class Value(NamedTuple):
-    """A result with its state: ``value empty absent expired error``."""
+    """A feature value and its state: value, empty, absent, expired or error."""
 
     value: Any
     state: str
@@ -68,7 +68,7 @@ def _value(
 
 
 def finish_partial(algebra: Algebra, partial: Partial) -> Value:
-    """The result of a partial, with its state."""
+    """Finalizes a partial into a value and its state."""
     try:
         value = algebra.finish(partial)
     except ValueStateError:

@@ -1,4 +1,4 @@
-"""A view compiled for the algebra, which extracts the values of every aggregation from events."""
+"""Validates and deduplicates events, and extracts the inputs of a view's aggregations."""
 
 from __future__ import annotations
 
@@ -72,19 +72,19 @@ class ViewAlgebra:
         for key, order, row in zip(
             keys, event_sort_keys(columns, self.source), values, strict=True
         ):
-            name = key_bytes(key)
-            if name is not None:
-                yield EventRow(name, order, row)
+            encoded_key = key_bytes(key)
+            if encoded_key is not None:
+                yield EventRow(encoded_key, order, row)
 
 
 def typed_columns(events: pa.Table, source: Source, names: Sequence[str]) -> dict[str, pa.Array]:
-    """The columns of events, each as one array in the Arrow type of its declared type."""
+    """Returns the named columns as contiguous arrays, cast to their declared types."""
     types = source.view_columns
     return {name: as_dtype(events.column(name), types[name]) for name in names}
 
 
 def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator[Order]:
-    """The sort key of each event: (event time, available time, sequence)."""
+    """Yields each event's sort key: (event time, available time, sequence)."""
     times = to_plain_list(columns[source.event_time], "")
     available = to_plain_list(columns[source.available_at], "")
     sequence: Sequence[Any] = [None] * len(times)
@@ -94,24 +94,24 @@ def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator
 
 
 def micros(column: pa.Array | pa.ChunkedArray) -> Times:
-    """A time column without nulls as int64 µs."""
+    """Converts a non-null timestamp column to int64 microseconds."""
     integers = as_dtype(column, "time").cast(pa.int64())
     return np.asarray(integers.to_numpy(zero_copy_only=False))
 
 
 def valid_events(events: pa.Table, source: Source) -> pa.Table:
-    """Returns the events that are well-formed and not late, deduplicated by id.
+    """Drops malformed, late and duplicate events.
 
-    Of events with the same id, the one with the lowest (available_at, event_time) counts. Ties are
-    broken by their values, column by column in order of names. Null ids are not compared.
+    Among events that share an id, the one with the lowest (available_at, event_time) wins. Ties are
+    broken by comparing columns in name order. Events with null ids are never duplicates.
     """
     events = on_time_events(events, source)
-    repeated = repeated_ids(events, source)
-    return events if repeated is None else events.filter(pa.array(~repeated))
+    is_duplicate = repeated_ids(events, source)
+    return events if is_duplicate is None else events.filter(pa.array(~is_duplicate))
 
 
 def on_time_events(events: pa.Table, source: Source) -> pa.Table:
-    """The events that are well-formed and not late."""
+    """Drops malformed and late events."""
     if any(events.column(name).null_count for name in (source.event_time, source.available_at)):
         events = events.filter(well_formed(events, source))
     if source.lateness is not None:
@@ -121,7 +121,7 @@ def on_time_events(events: pa.Table, source: Source) -> pa.Table:
 
 
 def well_formed(events: pa.Table, source: Source) -> pa.ChunkedArray:
-    """Whether each event has both an event time and an available time."""
+    """Returns a mask of the events whose event time and available time are both non-null."""
     return pc.and_(
         pc.is_valid(events.column(source.event_time)),
         pc.is_valid(events.column(source.available_at)),
@@ -129,7 +129,7 @@ def well_formed(events: pa.Table, source: Source) -> pa.ChunkedArray:
 
 
 def late(events: pa.Table, source: Source) -> Mask:
-    """Whether ``available_at - event_time`` exceeds the source's lateness, if it has one."""
+    """Returns a mask of the events that exceed the source's allowed lateness."""
     if source.lateness is None:
         return np.zeros(events.num_rows, dtype=bool)
     age = micros(events.column(source.available_at)) - micros(events.column(source.event_time))
@@ -144,29 +144,29 @@ def repeated_ids(events: pa.Table, source: Source) -> Mask | None:
     if int(codes.max()) + 1 == np.count_nonzero(codes >= 0):
         return None
     order = _sort_by_id(events, source, codes)
-    ordered = codes[order]
-    repeated = np.zeros(len(order), dtype=bool)
-    repeated[order[1:]] = (ordered[1:] == ordered[:-1]) & (ordered[1:] >= 0)
-    return repeated
+    sorted_codes = codes[order]
+    is_duplicate = np.zeros(len(order), dtype=bool)
+    is_duplicate[order[1:]] = (sorted_codes[1:] == sorted_codes[:-1]) & (sorted_codes[1:] >= 0)
+    return is_duplicate
 
 
 def _sort_by_id(events: pa.Table, source: Source, codes: Times) -> Times:
     """Returns row indexes sorted by id, with the winning duplicate first."""
     keys = (micros(events.column(source.event_time)), micros(events.column(source.available_at)))
     order = np.lexsort((*keys, codes))
-    same = codes[order][1:] >= 0
+    ties = codes[order][1:] >= 0
     for key in (*keys, codes):
-        same &= key[order][1:] == key[order][:-1]
-    if same.any():
-        _order_by_content(order, same, events, source)
+        ties &= key[order][1:] == key[order][:-1]
+    if ties.any():
+        _order_by_content(order, ties, events, source)
     return order
 
 
-def _order_by_content(order: Times, same: Mask, events: pa.Table, source: Source) -> None:
-    """Breaks ties in ``order`` by content, in place. ``same`` marks adjacent rows that tie."""
+def _order_by_content(order: Times, ties: Mask, events: pa.Table, source: Source) -> None:
+    """Breaks ties in ``order`` by content, in place. ``ties`` marks adjacent rows that tie."""
     is_tied = np.zeros(len(order), dtype=bool)
-    is_tied[1:] = same
-    is_tied[:-1] |= same
+    is_tied[1:] = ties
+    is_tied[:-1] |= ties
     indexes = np.flatnonzero(is_tied)
     column_names = set(events.column_names)
     names = [name for name in source.deciding_columns(column_names) if name in column_names]
@@ -174,16 +174,16 @@ def _order_by_content(order: Times, same: Mask, events: pa.Table, source: Source
     columns = {
         n: sortable(column) for n, column in typed_columns(tied_events, source, names).items()
     }
-    run = np.cumsum(np.concatenate([[True], ~same]))[indexes]
+    run = np.cumsum(np.concatenate([[True], ~ties]))[indexes]
     content = pa.table({"": run, **columns})
     by_content = pc.sort_indices(content, [(name, "ascending") for name in content.column_names])
     order[indexes] = order[indexes][by_content.to_numpy()]
 
 
 def event_ids(events: pa.Table, source: Source) -> pa.Array:
-    """The id of every event; null if any of its columns is null.
+    """Returns each event's id, or null if any id column is null.
 
-    Several columns are joined into one string of lengths and values, which is unambiguous.
+    Composite ids are encoded as length-prefixed strings to avoid collisions.
     """
     return joined_ids([*typed_columns(events, source, source.id_columns).values()])
 
@@ -201,7 +201,7 @@ def joined_ids(columns: Sequence[pa.Array]) -> pa.Array:
 
 
 def id_codes(column: pa.ChunkedArray) -> Times:
-    """A number for every id, equal for equal ids; −1 for null."""
+    """Factorizes ids into integer codes, with −1 for null."""
     if isinstance(column, pa.ChunkedArray):
         column = column.combine_chunks()
     indices = column.dictionary_encode().indices

@@ -1,4 +1,4 @@
-"""Online features: the values that requests read, with their states and positions."""
+"""Online feature storage and retrieval."""
 
 from tondo.features.online.served import NOWHERE, Position, Served
 

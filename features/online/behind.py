@@ -38,21 +38,21 @@ def load_entity_events(
     columns = [*dict.fromkeys(name for view in views for name in view.source_columns)]
     columns += [PARTITION, OFFSET]
     if source.event_id is None:
-        return pa.concat_tables(piece.filter(is_requested(piece)) for piece in pieces(columns))
+        return pa.concat_tables(chunk.filter(is_requested(chunk)) for chunk in pieces(columns))
     keys_and_ids = [*source.id_columns, *(key for view in views for key in view.view.entity.keys)]
     ids = pa.chunked_array(
-        event_ids(piece.filter(is_requested(piece)), source)
-        for piece in pieces([*dict.fromkeys(keys_and_ids)])
+        event_ids(chunk.filter(is_requested(chunk)), source)
+        for chunk in pieces([*dict.fromkeys(keys_and_ids)])
     )
     ids = ids.unique().drop_null()
     return pa.concat_tables(
-        piece.filter(pc.or_(is_requested(piece), pc.is_in(event_ids(piece, source), ids)))
-        for piece in pieces(columns)
+        chunk.filter(pc.or_(is_requested(chunk), pc.is_in(event_ids(chunk, source), ids)))
+        for chunk in pieces(columns)
     )
 
 
 def _entity_filter(view: ViewPlan, keys: pa.Table) -> Callable[[pa.Table], Mask]:
-    """A function that tells which events belong to the entities in these rows."""
+    """Builds a predicate that selects the events of the entities in ``keys``."""
     distinct = keys.select(view.key_columns).group_by(view.key_columns).aggregate([])
     entities = [distinct.column(name).combine_chunks() for name in view.key_columns]
 
@@ -84,7 +84,7 @@ class FreshnessGap:
             log = events.filter(pa.array(streamed & (partitions == partition))).sort_by(OFFSET)
             offsets = numbers_of(log.column(OFFSET).combine_chunks())
             available = micros(log.column(source.available_at))
-            # Events from before the cut are in the tail. Along the log, times never decrease.
+            # Events from before the cut are in the tail. Timestamps in the log are monotonic.
             indexes = np.maximum(
                 np.searchsorted(offsets, position), np.searchsorted(available, self._cuts)
             )

@@ -13,7 +13,7 @@ from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import Origin, Version
 
 CacheKey = tuple[int, bytes]
-"""A view's number in its plan, and an entity's key."""
+"""A (view index within the plan, entity key) pair."""
 
 _NEGATIVE_TTL_DIVISOR = 10
 _JITTER = 1_024
@@ -22,10 +22,10 @@ _NO_VERSION = (0, NEVER)
 
 @dataclass(frozen=True, slots=True)
 class Memo:
-    """Computed values that are valid in the interval [``begins``, ``ends``), in µs.
+    """Memoized feature values, valid for query times in [``begins``, ``ends``), in µs.
 
-    ``parts`` has the values by window, for windows that start at the hops ``starts``. Its last item
-    has the values without a window, which are valid from ``since`` until before ``until``.
+    ``parts`` contains one list of values per window, and ``starts`` the corresponding window
+    starts. The last part contains the unwindowed values, which are valid in [``since``, ``until``).
     """
 
     starts: list[int]
@@ -39,12 +39,14 @@ class Memo:
 
 @dataclass(slots=True)
 class CachedEntity:
-    """An entity's decoded cells in one view, with their position and fetch time (µs).
+    """An entity's decoded cells for one view. All timestamps are in µs.
 
-    ``floor``: query times must be later than this (µs), because the cells have events up to it.
-    ``through``: everything available before it is in the cells (µs). ``origin`` is the shared cache
-    that the entry came from, ``since`` the time when the store returned it. ``memo`` has the values
-    that were last computed from the cells.
+    Attributes:
+        through: The watermark. The cells include every event available before it.
+        origin: The shared cache that supplied the entry, if any.
+        memo: The values most recently computed from the cells.
+        floor: The exclusive lower bound on query times that the cells can serve.
+        since: When the cells were originally read from the store.
     """
 
     cells: tuple[OpenCell, ...]
@@ -64,7 +66,7 @@ class CachedEntity:
 
     @property
     def is_published(self) -> bool:
-        """Whether the view has a version."""
+        """Whether the view has a published version."""
         return self.position is not NOWHERE
 
 
@@ -94,7 +96,7 @@ class CellCache:
         return entry if entry.position.version == number or q < cut else None
 
     def any(self, key: CacheKey) -> CachedEntity | None:
-        """The entry, even if it has expired."""
+        """Returns the entry even if it has expired, or None if it is not cached."""
         return self._entries.get(key)
 
     def see(self, view: int, version: Version) -> None:
@@ -104,8 +106,8 @@ class CellCache:
     def put(self, key: CacheKey, entry: CachedEntity, stale_from: int = FOREVER) -> None:
         """Caches an entry. The view's current version must already be recorded.
 
-        It expires at ``stale_from`` (µs), when it becomes too old for the service, unless it was
-        already that old when the store returned it.
+        ``stale_from`` (µs) is when the entry exceeds the service's staleness limit. The entry
+        expires by then, unless it was already stale when read from the store.
         """
         if not self.is_used:
             return

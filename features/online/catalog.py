@@ -19,7 +19,7 @@ from tondo.features.online.store import Version
 
 @dataclass(frozen=True, slots=True)
 class TailFile:
-    """A whole tail: its name, its size, and the CRC-32 of all of its bytes.
+    """The name, size and CRC-32 of a completed tail.
 
     The size is in bytes for a file and in cells on a server. On a server the CRC-32 is 0.
     """
@@ -31,7 +31,7 @@ class TailFile:
 
 @dataclass(frozen=True, slots=True)
 class VersionEntry:
-    """One version and its pieces; ``heads`` are by partition, None if nothing was written."""
+    """A version and its pieces. ``heads`` lists each partition's head, or None if unwritten."""
 
     version: Version
     tail: TailFile | None = None
@@ -40,11 +40,11 @@ class VersionEntry:
 
 
 Entries = tuple[VersionEntry, ...]
-"""A view's versions: the current one, then others that were published, then the rest."""
+"""A view's versions in order: current, previously published, unpublished."""
 
 
 def entry_of(entries: Entries, version: Version) -> VersionEntry:
-    """A version's entry, or a new one without files."""
+    """Returns a version's entry, or an empty entry if the version is not listed."""
     existing = (entry for entry in entries if entry.version == version)
     return next(existing, VersionEntry(version, heads=(None,) * version.partitions))
 
@@ -61,7 +61,7 @@ def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
 
 
 def with_head(entries: Entries, version: Version, partition: int, name: str) -> Entries:
-    """The versions with a new head for a partition."""
+    """Returns the entries with ``name`` as a partition's head."""
     entry = entry_of(entries, version)
     heads = (*entry.heads[:partition], name, *entry.heads[partition + 1 :])
     return _put(entries, dataclasses.replace(entry, heads=heads))
@@ -93,23 +93,23 @@ def without_version(entries: Entries, version: Version) -> Entries:
 
 
 def published_versions(entries: Entries) -> tuple[Version, ...]:
-    """The versions that were published, the current one first."""
+    """Returns the published versions, starting with the current one."""
     return tuple(entry.version for entry in entries if entry.published)
 
 
 def files(entries: Iterable[VersionEntry]) -> set[str]:
-    """The names of all files that are in use."""
+    """Returns the names of all files that the entries reference."""
     return {name for entry in entries for name in piece_names(entry)}
 
 
 def encode(entries: Entries) -> bytes:
-    """The versions as a checksum followed by JSON."""
+    """Serializes entries as a checksum followed by JSON."""
     text = orjson.dumps(entries)
     return zlib.crc32(text).to_bytes(4, "big") + text
 
 
 def decode(raw: bytes) -> Entries:
-    """The versions from the result of ``encode``. Raises DamagedData if the checksum differs."""
+    """Deserializes entries. Raises DamagedData on a checksum mismatch."""
     if zlib.crc32(raw[4:]).to_bytes(4, "big") != raw[:4]:
         raise DamagedData(
             "the list of a view's versions is damaged",
@@ -127,7 +127,7 @@ def decode(raw: bytes) -> Entries:
 
 
 def piece_names(entry: VersionEntry) -> list[str]:
-    """The names of a version's pieces, the tail first."""
+    """Returns the names of a version's tail and heads, in that order."""
     tail = [entry.tail.name] if entry.tail else []
     return tail + [name for name in entry.heads if name]
 

@@ -1,4 +1,4 @@
-"""Counts the entities whose features have the state ``error`` when a view is materialized."""
+"""Counts feature computation errors during materialization."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tondo.features.online.views import ViewReader
 
 
 class CellErrors:
-    """The errors in a view's cells as of ``cut`` (UTC µs). Only features that can fail are read."""
+    """Counts errors in a view's cells as of ``cut`` (UTC µs), reading only fallible features."""
 
     def __init__(self, view: FeatureView, cut: int) -> None:
         keys = view.entity.keys

@@ -1,7 +1,8 @@
-"""Compares served values with recomputed ones (docs/reference/semantics.md, section 14).
+"""Compares served values with recomputed values (docs/reference/semantics.md, section 14).
 
-At a value's *position* both are computed from the same events, so every difference is a bug. At the
-request's time they may differ by events that had not arrived yet: that difference is freshness.
+Recomputing at the served *position* uses the same events, so any mismatch is a bug. Recomputing at
+request time also includes events that had not reached the store yet, so those differences measure
+freshness.
 """
 
 from __future__ import annotations
@@ -42,10 +43,13 @@ _POSITION_COLUMNS = [PARTITION, OFFSET]
 
 @dataclass(frozen=True, slots=True)
 class LoggedRows:
-    """Rows that were served: keys, request fields and ``AT`` as a spine, values by output column.
+    """Logged requests and the feature values served for them.
 
-    ``positions`` are by role, one for each row. ``checked`` marks, by output column, the values
-    that were computed and not substituted or in error.
+    Attributes:
+        spine: The entity keys, request fields and request timestamp (``AT``).
+        values: The served values by output column.
+        positions: Each row's served position, by role.
+        checked: A mask per output column that excludes substituted and failed values.
     """
 
     spine: pa.Table
@@ -56,7 +60,7 @@ class LoggedRows:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """The served and the recomputed values of one output column, over the checked rows."""
+    """Mismatch statistics for one output column's served and recomputed values."""
 
     column: str
     rows: int
@@ -73,7 +77,7 @@ class Comparison:
 
     @property
     def pairs(self) -> int:
-        """The number of rows with a value on both sides; ``smape`` is the mean over them."""
+        """The number of rows where both values are non-null. ``smape`` averages over these rows."""
         return self.rows - self.both_null - self.served_null - self.recomputed_null
 
     def combine(self, other: Comparison) -> Comparison:
@@ -89,10 +93,10 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class ConsistencyReport:
-    """Comparisons at the served position and at request time, with the freshness gaps.
+    """Comparisons at the served position and at request time, with freshness gaps.
 
-    ``gaps`` has, for each row and role, the µs between the request and the first event that was
-    available before it but is not in its position; 0 if there is none.
+    ``gaps`` contains one value per row and role: the age (µs) of the oldest available event missing
+    from the served position, or 0 if no event was missing.
     """
 
     rows: int
@@ -107,12 +111,12 @@ class ConsistencyReport:
 
     @property
     def mismatches(self) -> int:
-        """The number of differences at the positions; each is a bug."""
+        """The number of mismatches at the served positions. Any mismatch indicates a bug."""
         return sum(c.mismatches for c in self.at_position)
 
     @property
     def differences(self) -> int:
-        """The number of differences at the requests' times, due to freshness."""
+        """The number of values that differ at request time because of ingestion lag."""
         return sum(c.mismatches for c in self.at_time)
 
 
@@ -128,14 +132,16 @@ def check_consistency(
 ) -> ConsistencyReport:
     """Compares served rows with values recomputed at their positions and at request time.
 
-    ``sources`` are whole tables by the source's name, with the hidden position columns. They must
+    ``sources`` maps source names to full tables with the hidden position columns. The tables must
     contain every event that a position includes.
     """
 
-    def pieces(table: pa.Table) -> ChunkReader:
+    def chunk_reader(table: pa.Table) -> ChunkReader:
         return lambda columns: [table.select(columns)]
 
-    return check_in_chunks(plan, {name: pieces(t) for name, t in sources.items()}, logged, rejoin)
+    return check_in_chunks(
+        plan, {name: chunk_reader(t) for name, t in sources.items()}, logged, rejoin
+    )
 
 
 def check_in_chunks(
@@ -146,11 +152,11 @@ def check_in_chunks(
 ) -> ConsistencyReport:
     """Checks consistency against sources of any size, loading only the served entities' events."""
     events, gaps = dict[str, pa.Table](), []
-    for name, pieces in sources.items():
+    for name, read_chunks in sources.items():
         views = [view for view in plan.views if view.view.source.name == name]
         keys = [key_table(view, logged.spine, AT, 0) for view in views]
-        events[name] = load_entity_events(views, keys, pieces)
-        gaps += _gaps(views, pieces, logged)
+        events[name] = load_entity_events(views, keys, read_chunks)
+        gaps += _gaps(views, read_chunks, logged)
     events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
     at_position = recompute_outputs(plan, events_by_role, logged, rejoin)
     visible = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
@@ -165,14 +171,14 @@ def check_in_chunks(
     )
 
 
-def _gaps(views: Sequence[ViewPlan], pieces: ChunkReader, logged: LoggedRows) -> list[Ints]:
+def _gaps(views: Sequence[ViewPlan], read_chunks: ChunkReader, logged: LoggedRows) -> list[Ints]:
     """Returns each view's freshness gap (µs) per request."""
     gaps, source = (
         [FreshnessGap(logged.positions[view.role]) for view in views],
         views[0].view.source,
     )
     if any(gap.is_streamed for gap in gaps):
-        for events in pieces([source.available_at, *_POSITION_COLUMNS]):
+        for events in read_chunks([source.available_at, *_POSITION_COLUMNS]):
             for gap in gaps:
                 gap.look(events, source)
     return [gap.before(micros(logged.spine.column(AT))) for gap in gaps]
@@ -184,7 +190,7 @@ def recompute_outputs(
     logged: LoggedRows,
     rejoin: Rejoin = _skip_rejoin,
 ) -> pa.Table:
-    """The outputs of all rows, from exactly the events that their positions include.
+    """Recomputes each row's outputs from the events visible at its served position.
 
     ``events`` is keyed by role and only needs to cover the entities in the rows.
     """
@@ -201,9 +207,11 @@ def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
     at_position: dict[str, Comparison] = {}
     at_time: dict[str, Comparison] = {}
     for report in reports:
-        for sums, new in ((at_position, report.at_position), (at_time, report.at_time)):
-            for item in new:
-                sums[item.column] = sums[item.column].combine(item) if item.column in sums else item
+        for totals, comparisons in ((at_position, report.at_position), (at_time, report.at_time)):
+            for item in comparisons:
+                totals[item.column] = (
+                    totals[item.column].combine(item) if item.column in totals else item
+                )
     return ConsistencyReport(
         rows=sum(report.rows for report in reports),
         at_position=tuple(at_position.values()),
@@ -219,7 +227,7 @@ def features_at_positions(
     positions: Sequence[Position],
     rejoin: Rejoin = _skip_rejoin,
 ) -> AsOf:
-    """A view's features for every row, from exactly the events that its position includes."""
+    """Recomputes a view's features from the events visible at each row's served position."""
     keys = key_table(view, spine, AT, 0)
     events = events.filter(well_formed(events, view.view.source))
     events = events.filter(pa.array(~late(events, view.view.source)))
@@ -252,18 +260,18 @@ def compare(column: str, logged: LoggedRows, recomputed: pa.ChunkedArray) -> Com
     """Compares one output column. Floats must be equal to the last bit; NaN equals NaN."""
     mask = pa.array(logged.checked[column])
     served = logged.values[column].filter(mask)
-    other = recomputed.combine_chunks().cast(served.type).filter(mask)
-    left, right = _null(served), _null(other)
-    both = ~left & ~right
-    different = both & ~_equal(served, other)
+    expected = recomputed.combine_chunks().cast(served.type).filter(mask)
+    served_null, recomputed_null = _null(served), _null(expected)
+    both_valid = ~served_null & ~recomputed_null
+    different = both_valid & ~_equal(served, expected)
     return Comparison(
         column=column,
         rows=len(served),
-        both_null=int((left & right).sum()),
-        served_null=int((left & ~right).sum()),
-        recomputed_null=int((~left & right).sum()),
+        both_null=int((served_null & recomputed_null).sum()),
+        served_null=int((served_null & ~recomputed_null).sum()),
+        recomputed_null=int((~served_null & recomputed_null).sum()),
         different=int(different.sum()),
-        smape=_smape(served, other, both),
+        smape=_smape(served, expected, both_valid),
     )
 
 
@@ -275,29 +283,31 @@ def _group_by_cut(positions: Sequence[Position]) -> list[tuple[int, Ints]]:
 def _monotonic_groups(
     keys: pa.Table, view: ViewPlan, rows: Ints, positions: Sequence[Position]
 ) -> list[Ints]:
-    """Groups of rows in which, for every entity, a later row never has an earlier position.
+    """Splits rows into groups in which each entity's position never decreases over time.
 
-    Only caches and several replicas cause more than one group.
+    Positions can only move backward with caching or multiple replicas.
     """
     at = numbers_of(keys.column("__as_of").combine_chunks())
     entities = [*zip(*(keys.column(name).to_pylist() for name in view.key_columns), strict=True)]
     chains: dict[tuple[Any, ...], list[tuple[int, tuple[int, ...]]]] = {}
-    rounds: dict[int, list[int]] = {}
+    groups: dict[int, list[int]] = {}
     for row in sorted(rows.tolist(), key=lambda r: (at[r], positions[r].offsets)):
         ends = chains.setdefault(entities[row], [])
-        rounds.setdefault(_chain(ends, int(at[row]), positions[row].offsets), []).append(row)
-    return [np.array(part, dtype=np.int64) for _, part in sorted(rounds.items())]
+        groups.setdefault(_chain(ends, int(at[row]), positions[row].offsets), []).append(row)
+    return [np.array(part, dtype=np.int64) for _, part in sorted(groups.items())]
 
 
-def _chain(ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]) -> int:
+def _chain(chain_ends: list[tuple[int, tuple[int, ...]]], at: int, offsets: tuple[int, ...]) -> int:
     """Appends a row to the first chain it can extend, or to a new chain; returns the index."""
-    for number, (last, before) in enumerate(ends):
-        later = at > last and all(o >= b for o, b in zip(offsets, before, strict=True))
-        if later or (at == last and offsets == before):
-            ends[number] = (at, offsets)
-            return number
-    ends.append((at, offsets))
-    return len(ends) - 1
+    for index, (last_time, last_offsets) in enumerate(chain_ends):
+        is_later = at > last_time and all(
+            o >= b for o, b in zip(offsets, last_offsets, strict=True)
+        )
+        if is_later or (at == last_time and offsets == last_offsets):
+            chain_ends[index] = (at, offsets)
+            return index
+    chain_ends.append((at, offsets))
+    return len(chain_ends) - 1
 
 
 def _visible_from(
@@ -316,21 +326,21 @@ def _visible_from(
     row_codes, event_codes, *_ = entity_codes(row_keys, event_keys)
     at = numbers_of(keys.column("__as_of").combine_chunks())[rows]
     order = np.lexsort((at, row_codes))
-    since = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)
-    head = micros(events.column(view.view.source.available_at)) >= cut
+    visible_from = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)
+    is_head = micros(events.column(view.view.source.available_at)) >= cut
     partition = numbers_of(events.column(PARTITION).combine_chunks())
     offset = numbers_of(events.column(OFFSET).combine_chunks())
-    for number in np.unique(partition[head]):
-        part = head & (partition == number)
+    for number in np.unique(partition[is_head]):
+        part = is_head & (partition == number)
         ends = np.array([offset_of(positions[r], int(number)) for r in rows[order]], dtype=np.int64)
-        since[part] = _first_seen(
+        visible_from[part] = _first_seen(
             row_codes[order], ends, at[order], event_codes[part], offset[part]
         )
-    return since
+    return visible_from
 
 
 def _first_seen(codes: Ints, ends: Ints, at: Ints, event_codes: Ints, offset: Ints) -> Ints:
-    """The time just before the entity's first row whose position includes the event."""
+    """Returns, per event, the timestamp just before the first request that could see it."""
     stride = int(max(ends.max(initial=0), offset.max(initial=0))) + 2
     indexes = np.searchsorted(codes * stride + ends, event_codes * stride + offset, "right")
     safe = np.minimum(indexes, len(codes) - 1)
@@ -354,7 +364,7 @@ def _equal(a: pa.Array, b: pa.Array) -> Mask:
 
 
 def _smape(a: pa.Array, b: pa.Array, both: Mask) -> float:
-    """Symmetric mean absolute percentage error, 0 to 2; 0 for columns that are not numbers.
+    """Returns the symmetric mean absolute percentage error (0 to 2), or 0 if non-numeric.
 
     If only one of two values is finite, their error is 2.
     """

@@ -30,10 +30,10 @@ RETAINED_VERSIONS = 2
 
 @dataclass(frozen=True, slots=True)
 class MaterializeOutcome:
-    """A version that was materialized, and the number of its entities.
+    """The result of a materialization: the new version and its entity count.
 
-    ``left_out`` counts the events that are in neither its tail nor a head: they came from files
-    into a source with a stream, and became available at the cut or later.
+    ``left_out`` counts events that were loaded from files into a streaming source at or after the
+    cut. These events are in neither the tail nor a head.
     """
 
     version: Version
@@ -42,7 +42,7 @@ class MaterializeOutcome:
 
 
 def view_id(view: FeatureView) -> str:
-    """The name of a view in online stores; it changes with the view's definition."""
+    """Returns a view's online store id, which changes whenever its definition changes."""
     return f"{view.name}@{view.fingerprint}"
 
 
@@ -70,7 +70,7 @@ def materialize(
     if cut > now:
         raise BadInput(
             f"view {view.name!r}: the cut is in the future",
-            "Choose a time in the past.",
+            "Specify a timestamp in the past.",
         )
     source = view.source
     snapshot = events_of(source, lake).latest()
@@ -94,13 +94,13 @@ def materialize(
                 f"another materialization of view {view.name!r} ran at the same time",
                 "Wait for it to finish, then materialize the view again if you need a later cut.",
             ) from None
-    for old in store.versions(version.view)[RETAINED_VERSIONS:]:
-        store.drop(old)
+    for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
+        store.drop(old_version)
     return MaterializeOutcome(version, keys, skipped)
 
 
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
-    """The number of events that became available at the cut (UTC µs) or later and are in no log."""
+    """Counts the events available at or after the cut (UTC µs) that were never streamed."""
     source = view.source
     names = (source.event_time, source.available_at, *source.id_columns, OFFSET)
     columns = tuple(dict.fromkeys(names))
@@ -127,8 +127,8 @@ def pieces_before(
 
     Late, malformed and duplicate events are not filtered out.
     """
-    read = view.columns_read()
-    columns = tuple(dict.fromkeys((*read, *view.source.deciding_columns(read))))
+    input_columns = view.columns_read()
+    columns = tuple(dict.fromkeys((*input_columns, *view.source.deciding_columns(input_columns))))
     available = Condition(view.source.available_at, "<", cut)
     return events_of(view.source, lake).pieces(snapshot, columns, [available, *where])
 
@@ -142,7 +142,7 @@ def cells_before(
     run: Runner,
     progress: ProgressCallback | None = None,
 ) -> Iterator[Cell]:
-    """A cell for every entity with events before a cut (UTC µs), in the order of the keys."""
+    """Yields a cell for each entity with events before the cut (UTC µs), sorted by key."""
     blocks = in_blocks(pieces_before(view, lake, snapshot, cut))
     first, second = next(blocks), next(blocks, None)
     if second is None:

@@ -1,4 +1,4 @@
-"""An online store in memory, for tests and experiments."""
+"""An in-memory online store for tests and experiments."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, Onli
 
 
 class MemoryStore(OnlineStore):
-    """Implements OnlineStore in memory, until the process exits."""
+    """A non-persistent, in-process OnlineStore."""
 
     def __init__(self) -> None:
         self._entries: dict[str, Entries] = {}
@@ -33,7 +33,7 @@ class MemoryStore(OnlineStore):
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
         catalog.check_partition(version, partition)
-        new = dict(cells)
+        new_cells = dict(cells)
         with self._lock:
             entries = self._entries.get(version.view, ())
             name = catalog.entry_of(entries, version).heads[partition]
@@ -42,7 +42,7 @@ class MemoryStore(OnlineStore):
                 self._pieces[name] = {}
                 self._entries[version.view] = catalog.with_head(entries, version, partition, name)
             if head.offset >= self._positions.get(name, Head()).offset:
-                self._pieces[name] |= new
+                self._pieces[name] |= new_cells
                 self._positions[name] = head
 
     def publish(self, version: Version) -> None:
@@ -68,7 +68,7 @@ class MemoryStore(OnlineStore):
             return sum(piece.pop(key, None) is not None for piece in pieces for key in set(keys))
 
     def remains(self) -> tuple[str, ...]:
-        """Returns nothing, because erased cells are gone at once."""
+        """Returns an empty tuple: erasure leaves no residual data."""
         return ()
 
     def drop(self, version: Version) -> None:

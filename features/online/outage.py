@@ -1,8 +1,8 @@
 """Fallbacks for when the store is down or lagging: stale values, snapshots or defaults.
 
-A snapshot is an online store of its own, on the reader's disk. Its values are computed for the time
-when it was taken, not for now: later events are unknown, so later windows would look empty. Values
-that have expired since are served as expired.
+A snapshot is a separate online store on the reader's disk. Its values are computed as of the
+snapshot time, because more recent windows would incorrectly appear empty. Values whose TTL has
+since elapsed are served as expired.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def snapshot_entry(
 ) -> CachedEntity | None:
     """Reads an entity from the snapshot for query time ``q`` (µs); None if it is unavailable.
 
-    The snapshot must have been taken before that time, and at most a week before.
+    Only a snapshot taken within the week before ``q`` is used.
     """
     with suppress(Unavailable, DamagedData):
         (cells,) = snapshot.read([(view.id, key)], q)
@@ -55,23 +55,25 @@ def mask_missed_windows(
 
 
 def snapshot_values(view: ViewReader, entry: CachedEntity, q: int) -> Sequence[ValueAndState]:
-    """The values of an entity at the time of its snapshot, except those that expired since."""
+    """Returns an entity's values as of the snapshot, applying TTL expiry as of ``q``."""
     try:
-        then = view.values(entry, max(entry.floor + 1, entry.through))
-        now = view.values(entry, q)
+        at_snapshot = view.values(entry, max(entry.floor + 1, entry.through))
+        at_query = view.values(entry, q)
     except DamagedData:
         return view.unknown
-    return [new if new[1] == "expired" else old for old, new in zip(then, now, strict=True)]
+    return [
+        new if new[1] == "expired" else old for old, new in zip(at_snapshot, at_query, strict=True)
+    ]
 
 
 class Substitution:
-    """Replaces values that are errors, or staler than the service allows.
+    """Substitutes fallbacks for failed values and values that exceed the staleness limit.
 
-    A default replaces only those, never ``empty``, ``absent`` or ``expired``, because the model saw
-    these in training as they are.
+    Defaults never replace ``empty``, ``absent`` or ``expired`` values, because the model was
+    trained with those values unchanged.
 
-    ``windows`` are those of each view's features. If a source has been silent for an entire
-    window, the window looks empty. Such values are ``stale``, regardless of ``max_staleness``.
+    ``windows`` maps each view's features to their window lengths. If a source has not been updated
+    for an entire window, the value is marked ``stale`` regardless of ``max_staleness``.
     """
 
     def __init__(self, plan: ServicePlan, windows: Sequence[Mapping[str, int]]) -> None:
@@ -89,7 +91,7 @@ class Substitution:
         unheard: Mapping[int, int],
         old: int = 0,
     ) -> list[str]:
-        """Replaces values and states in place and returns the substitutes.
+        """Applies fallbacks in place and returns the kind of substitute used for each output.
 
         ``overdue``, ``late`` and ``old`` are bitmasks of the views that are, respectively, served
         from expired cache entries, staler than allowed, and served from a snapshot. ``unheard``
@@ -111,19 +113,19 @@ class Substitution:
             substitutes.append(substitute)
         return substitutes
 
-    def _has_missed_window(self, index: int, silences: Mapping[int, int]) -> bool:
+    def _has_missed_window(self, index: int, idle_times: Mapping[int, int]) -> bool:
         """Whether an output's source has been silent for longer than its window."""
-        return any(silences.get(j, 0) > span for j, span in self._spans[index].items())
+        return any(idle_times.get(j, 0) > span for j, span in self._spans[index].items())
 
     def _apply_stale_policy(
-        self, number: int, values: list[Any], states: list[str], default: Any
+        self, index: int, values: list[Any], states: list[str], default: Any
     ) -> str:
         if not self._default_when_stale:
-            values[number], states[number] = None, "error"
+            values[index], states[index] = None, "error"
             return "none"
-        if default is None or states[number] != "value":
+        if default is None or states[index] != "value":
             return "stale"
-        values[number] = default
+        values[index] = default
         return "default"
 
 

@@ -21,21 +21,21 @@ from tondo.features.online.views import Row, ViewReader, add_derived, request_fe
 from tondo.features.system.clock import Clock
 
 MIN_SILENCE_US = 30 * SECOND
-"""A source is considered silent only after this long (µs); idle ones report every 10 to 20 s."""
+"""The minimum time (µs) before a source counts as stalled. Idle sources report every 10–20 s."""
 Entries = list[tuple[CachedEntity | None, str]]
-"""A row's entry in each view, with the tier that it came from."""
+"""A row's (cache entry, serving tier) pair for each view."""
 _MIN_BATCH_ROWS = 32
 """Below this many rows, reading row by row is faster than grouping by entity."""
 CACHED, FETCHED, OVERDUE, SNAPSHOT = "L1", "store", "L1, past its life", "snapshot"
 UNKNOWN = "none"
 ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
-"""An entity's values in one view, their position, and their cache tier and age."""
+"""An entity's result for one view: (values, position, (cache tier, age))."""
 LookUp = Callable[[int, Row], ViewResult | None]
 """Returns a row's result for the view with this index, or None on a cache miss."""
 
 
 class FeatureReader:
-    """Reads a service's features for many rows at once.
+    """Reads a feature service's online features in batches.
 
     Cells are cached for ``cache_us``, measured by the clock or, with ``clock: replay``, by query
     time. An unavailable store is never mistaken for "no events". The reader first falls back to
@@ -70,8 +70,8 @@ class FeatureReader:
         self._split = splitter([indexes[output.ref] for output in plan.outputs])
         spans = (min(view.windows.values(), default=FOREVER) for view in self._views)
         self._spans = [max(span, MIN_SILENCE_US) for span in spans]
-        allowed = FOREVER if plan.max_staleness is None else plan.max_staleness
-        self._fresh_for = [min(span, allowed) for span in self._spans]
+        max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
+        self._fresh_for = [min(span, max_staleness) for span in self._spans]
         self._substitution = Substitution(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
         self._batch_reader: BatchFeatureReader | None = None
@@ -80,48 +80,48 @@ class FeatureReader:
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         """Returns one result per row at its query time (UTC µs), even if the store fails."""
-        moments = q if self._is_replay else [self._clock.now()] * len(q)
+        clock_times = q if self._is_replay else [self._clock.now()] * len(q)
         if (
             len(rows) >= _MIN_BATCH_ROWS
             and self._batch_reader is not None
             and q.count(q[0]) == len(q)
         ):
-            moment, at = moments[0], q[0]
+            now, at = clock_times[0], q[0]
             batch = self._batch_reader.read(
-                rows, at, lambda j, row: self._read_cached_view(j, row, moment, at)
+                rows, at, lambda j, row: self._read_cached_view(j, row, now, at)
             )
             if batch is not None:
                 self._tiers[CACHED] += len(rows) * len(self._views)
                 return batch
-        results = self._read_cached(rows, moments, q)
+        results = self._read_cached(rows, clock_times, q)
         misses = [i for i, result in enumerate(results) if result is None]
         self._tiers[CACHED] += (len(rows) - len(misses)) * len(self._views)
         if misses:
-            times = [moments[i] for i in misses], [q[i] for i in misses]
+            times = [clock_times[i] for i in misses], [q[i] for i in misses]
             for i, entries in zip(
                 misses, self._entries([rows[i] for i in misses], *times), strict=True
             ):
-                results[i] = self._build_result(rows[i], q[i], moments[i], entries)
+                results[i] = self._build_result(rows[i], q[i], clock_times[i], entries)
         return results  # type: ignore[return-value]
 
     def _read_cached(
-        self, rows: Sequence[Row], moments: Sequence[int], q: Sequence[int]
+        self, rows: Sequence[Row], clock_times: Sequence[int], q: Sequence[int]
     ) -> list[Served | None]:
         """Returns the result for each row that is fresh in the cache, and None for other rows.
 
-        Each entity is looked up only once for rows of the same time.
+        Each entity is looked up only once for consecutive rows with the same query time.
         """
         results: list[Served | None] = []
         by_entity: list[dict[object, ViewResult | None]] = []
-        before = None
-        for row, moment, at in zip(rows, moments, q, strict=True):
-            if at != before:
-                by_entity, before = [{} for _ in self._views], at
-            results.append(self._read_cached_row(row, moment, at, by_entity))
+        previous_time = None
+        for row, now, at in zip(rows, clock_times, q, strict=True):
+            if at != previous_time:
+                by_entity, previous_time = [{} for _ in self._views], at
+            results.append(self._read_cached_row(row, now, at, by_entity))
         return results
 
     def _read_cached_row(
-        self, row: Row, moment: int, at: int, by_entity: list[dict[object, ViewResult | None]]
+        self, row: Row, now: int, at: int, by_entity: list[dict[object, ViewResult | None]]
     ) -> Served | None:
         values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
@@ -131,7 +131,7 @@ class FeatureReader:
             if entity in parts:
                 part = parts[entity]
             else:
-                part = parts[entity] = self._read_cached_view(j, row, moment, at)
+                part = parts[entity] = self._read_cached_view(j, row, now, at)
             if part is None:
                 return None
             view_values, positions[view.role], tiers[view.role] = part
@@ -142,40 +142,40 @@ class FeatureReader:
             return None
         return Served(outputs, states, self._no_substitutes.copy(), positions, at, tiers, True)
 
-    def _read_cached_view(self, j: int, row: Row, moment: int, at: int) -> ViewResult | None:
-        """The values of one view at ``at``, if they are fresh in the cache."""
+    def _read_cached_view(self, j: int, row: Row, now: int, at: int) -> ViewResult | None:
+        """Returns a view's cached values as of ``at``, or None if they are missing or stale."""
         view = self._views[j]
         key = view.key(row)
-        entry = None if key is None else self._cache.fresh((j, key), moment, at)
+        entry = None if key is None else self._cache.fresh((j, key), now, at)
         if entry is None or at - entry.through > self._fresh_for[j]:
             return None
-        return self._view_values(view, entry, at), entry.position, ("L1", _age(entry, moment))
+        return self._view_values(view, entry, at), entry.position, ("L1", _age(entry, now))
 
     def _entries(
-        self, rows: Sequence[Row], moments: Sequence[int], q: Sequence[int]
+        self, rows: Sequence[Row], clock_times: Sequence[int], q: Sequence[int]
     ) -> list[Entries]:
-        """The entries by row and view; None for a null key, or if the store is unavailable."""
+        """Loads the entries for each row and view. Null keys and unavailable data yield None."""
         fresh = self._cache.fresh
         entries: list[Entries] = []
         missing: dict[int, list[tuple[int, int, bytes]]] = {}
-        for i, (row, moment, at) in enumerate(zip(rows, moments, q, strict=True)):
+        for i, (row, now, at) in enumerate(zip(rows, clock_times, q, strict=True)):
             row_entries: Entries = []
             for j, view in enumerate(self._views):
                 key = view.key(row)
-                entry = None if key is None else fresh((j, key), moment, at)
+                entry = None if key is None else fresh((j, key), now, at)
                 row_entries.append((entry, CACHED))
                 if entry is None and key is not None:
                     missing.setdefault(at, []).append((i, j, key))
             entries.append(row_entries)
         for at, lookups in missing.items():
-            self._fetch(lookups, at, moments, entries)
+            self._fetch(lookups, at, clock_times, entries)
         return entries
 
     def _fetch(
         self,
         lookups: list[tuple[int, int, bytes]],
         at: int,
-        moments: Sequence[int],
+        clock_times: Sequence[int],
         entries: list[Entries],
     ) -> None:
         cells = {(self._views[j].id, key): None for _, j, key in lookups}
@@ -187,7 +187,7 @@ class FeatureReader:
         for i, j, key in lookups:
             if (j, key) not in by_entity:
                 result = results.get((self._views[j].id, key))
-                by_entity[j, key] = self._opened(j, key, result, moments[i])
+                by_entity[j, key] = self._opened(j, key, result, clock_times[i])
             entry = by_entity[j, key]
             entries[i][j] = (entry, FETCHED) if entry else self._fallback_entry(j, key, at)
 
@@ -205,16 +205,16 @@ class FeatureReader:
         try:
             return dict(zip(cells, self._store.read(cells, at), strict=True))
         except DamagedData:
-            one_by_one = (self._read_store([cell], at) for cell in cells if len(cells) > 1)
-            return {cell: result for part in one_by_one for cell, result in part.items()}
+            single_reads = (self._read_store([cell], at) for cell in cells if len(cells) > 1)
+            return {cell: result for part in single_reads for cell, result in part.items()}
 
     def _opened(
-        self, j: int, key: bytes, result: EntityCells | None, moment: int
+        self, j: int, key: bytes, result: EntityCells | None, now: int
     ) -> CachedEntity | None:
         if result is None:
             return None
         try:
-            entry = self._views[j].decode(result, moment)
+            entry = self._views[j].decode(result, now)
         except DamagedData:
             return None
         if result.version is not None:
@@ -234,11 +234,11 @@ class FeatureReader:
         cached = self._cache.any((j, key))
         if cached is None or max(cached.through, cached.floor) >= at:
             return stored, SNAPSHOT
-        # The cached entry is too old to be used as of now, but not as of its own time.
+        # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
         return max(stored, cached, key=operator.attrgetter("through")), SNAPSHOT
 
     def _stale_entry(self, key: tuple[int, bytes], q: int) -> CachedEntity | None:
-        """A cached entry that may still be served as stale while the store is unavailable."""
+        """Returns a cached entry that is recent enough to serve during an outage, or None."""
         entry = self._cache.any(key)
         if entry is None:
             return None
@@ -250,12 +250,12 @@ class FeatureReader:
         """Whether an expired entry is recent enough to have a value for every window."""
         return self._max_staleness is not None or q - entry.since <= self._spans[j]
 
-    def _build_result(self, row: Row, q: int, moment: int, entries: Entries) -> Served:
+    def _build_result(self, row: Row, q: int, now: int, entries: Entries) -> Served:
         at = q if self._is_replay else self._effective_query_time(q, entries)
         values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
-        silences: dict[int, int] = {}
+        idle_times: dict[int, int] = {}
         overdue = late = from_snapshot = 0
         for j, (view, (entry, origin)) in enumerate(zip(self._views, entries, strict=True)):
             if entry is None:
@@ -270,28 +270,28 @@ class FeatureReader:
                 from_snapshot |= 1 << j
                 continue
             view_values = self._view_values(view, entry, at)
-            is_bridged = origin is OVERDUE and self._max_staleness is None
+            is_in_grace_period = origin is OVERDUE and self._max_staleness is None
             values += (
                 outage.mask_missed_windows(view, view_values, at - entry.since)
-                if is_bridged
+                if is_in_grace_period
                 else view_values
             )
             tier = CACHED
             if origin is FETCHED:
                 tier = entry.origin.tier if entry.origin else FETCHED
-            tiers[view.role] = (tier, _age(entry, moment))
+            tiers[view.role] = (tier, _age(entry, now))
             overdue |= (origin is OVERDUE) << j
             age = at - entry.through
             if age > self._fresh_for[j]:
                 late |= self._is_late(entry, at) << j
                 if age > self._spans[j]:
-                    silences[j] = age
+                    idle_times[j] = age
         self._tiers.update(tier for tier, _ in tiers.values())
         add_derived(values, self._derived, row, at)
         outputs, states = self._split(values)
-        if overdue or late or from_snapshot or silences or "error" in states:
+        if overdue or late or from_snapshot or idle_times or "error" in states:
             substitutes = self._substitution.replace(
-                outputs, states, overdue, late, silences, from_snapshot
+                outputs, states, overdue, late, idle_times, from_snapshot
             )
         else:
             substitutes = self._no_substitutes.copy()
@@ -309,24 +309,24 @@ class FeatureReader:
             return view.unknown
 
     def _effective_query_time(self, q: int, entries: Entries) -> int:
-        """The query time, but later than the newest event that is already in a head."""
+        """Returns the query time, advanced past the newest head event if necessary."""
         newest = max([entry.newest for entry, _ in entries if entry is not None], default=NEVER)
         return max(q, newest + 1)
 
     def _is_late(self, entry: CachedEntity, at: int) -> bool:
-        """Whether even the store's own data is staler than the service allows."""
+        """Whether an entry's watermark lags by more than the service's ``max_staleness``."""
         if self._max_staleness is None or not entry.is_published:
             return False
         return at - entry.through > self._max_staleness
 
 
-def _age(entry: CachedEntity, moment: int) -> int:
+def _age(entry: CachedEntity, now: int) -> int:
     """Returns the time (µs) since the store returned an entry."""
-    return max(moment - entry.since, 0)
+    return max(now - entry.since, 0)
 
 
 class BatchFeatureReader:
-    """Reads a plan whose request fields are not combined with stored features."""
+    """A batch fast path for plans that do not combine request fields with stored features."""
 
     def __init__(self, plan: ServicePlan, views: Sequence[ViewReader]) -> None:
         """Raises KeyError if the plan combines request fields with stored features."""
@@ -346,8 +346,8 @@ class BatchFeatureReader:
     def read(self, rows: Sequence[Row], at: int, look_up: LookUp) -> ServedBatch | None:
         """Returns the results as of ``at`` (µs), or None if any value is an error or not cached."""
         groups = []
-        for number in range(len(self._views)):
-            group = self._read_view(number, rows, look_up)
+        for view_index in range(len(self._views)):
+            group = self._read_view(view_index, rows, look_up)
             if group is None:
                 return None
             groups.append(group)
@@ -360,13 +360,15 @@ class BatchFeatureReader:
             groups.append(OutputGroup("", self._computed.outputs, results, [*range(len(rows))]))
         return ServedBatch(groups, at, len(rows))
 
-    def _read_view(self, number: int, rows: Sequence[Row], look_up: LookUp) -> OutputGroup | None:
-        view, selector = self._views[number]
+    def _read_view(
+        self, view_index: int, rows: Sequence[Row], look_up: LookUp
+    ) -> OutputGroup | None:
+        view, selector = self._views[view_index]
         entities = [*map(view.entity, rows)]
         distinct = dict(zip(entities, rows, strict=True))
         results = []
         for row in distinct.values():
-            part = look_up(number, row)
+            part = look_up(view_index, row)
             if part is None or (result := selector.of(*part)) is None:
                 return None
             results.append(result)
@@ -397,6 +399,6 @@ class _OutputSelector:
         position: Position | None = None,
         tier: tuple[str, int] | None = None,
     ) -> EntityOutputs | None:
-        """The outputs of one entity, or None if one of them is an error."""
+        """Returns an entity's outputs, or None if any output is an error."""
         outputs, states = self._split(values)
         return None if "error" in states else (outputs, states, position, tier)

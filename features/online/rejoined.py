@@ -1,4 +1,4 @@
-"""Recomputes, from the lake, the joined columns that a version's heads saw."""
+"""Reconstructs joined columns from the lake as they were when the stream processed them."""
 
 from __future__ import annotations
 
@@ -16,21 +16,23 @@ from tondo.features.offline.lake import OFFSET, PARTITION, Lake
 from tondo.features.online.log_cut import events_for_cut
 
 Rejoin: TypeAlias = Callable[[Source, pa.Table, int], pa.Table]
-"""Returns events of a source with the joined columns that a version with this cut has."""
+"""A function that recomputes the joined columns of a source's events for a given cut."""
 
 
 def rejoin_events(lake: Lake, source: Source, events: pa.Table, cut: int) -> pa.Table:
     """Recomputes joined columns, ignoring rows loaded from files after the cut (UTC µs).
 
-    Heads only follow logs, so such rows count from the next materialization on.
+    Heads only consume streams, so those rows are not visible until the next materialization.
     """
     plan = join_plan(source, events.column_names)
     if plan is None:
         return events
     sources = {}
-    for name, (other, columns) in columns_read(plan).items():
-        table = events_of(other, lake)
+    for name, (joined_source, columns) in columns_read(plan).items():
+        table = events_of(joined_source, lake)
         rows = table.scan(table.latest(), [*columns, PARTITION, OFFSET])
-        sources[name] = events_for_cut(rows, other, cut)
-    bare = events.drop_columns([output.column for output in plan.outputs])
-    return join_in_memory(plan, sources, bare, source.available_at).select(events.column_names)
+        sources[name] = events_for_cut(rows, joined_source, cut)
+    base_events = events.drop_columns([output.column for output in plan.outputs])
+    return join_in_memory(plan, sources, base_events, source.available_at).select(
+        events.column_names
+    )

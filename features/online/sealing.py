@@ -1,4 +1,4 @@
-"""Stores cells and the positions of heads as bytes with a checksum, so that damage is detected."""
+"""Encodes cells and head positions with checksums to detect corruption."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tondo.features.errors import DamagedData
 from tondo.features.online.store import Head
 
 RESIDUE = 0x2144DF1C
-"""The CRC-32 of any bytes that are followed by their own CRC-32."""
+"""The constant CRC-32 of any data with its own CRC-32 appended."""
 
 _HEAD = struct.Struct("<qq?q")
 HEAD_BYTES = _HEAD.size
@@ -34,7 +34,7 @@ def pack_head(head: Head) -> bytes:
 
 
 def unpack_head(raw: bytes) -> Head:
-    """The position from the result of ``pack_head``."""
+    """Decodes a head position encoded by ``pack_head``."""
     offset, through, has_newest, newest = _HEAD.unpack(raw)
     return Head(offset, newest if has_newest else None, through)
 

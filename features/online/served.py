@@ -1,4 +1,4 @@
-"""One row of online features, each value with its state, its substitute and its position."""
+"""Result types for online feature reads."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from typing import Any, NamedTuple, overload
 
 
 class Position(NamedTuple):
-    """The exact set of events behind a view's values.
+    """Identifies exactly which events a view's values were computed from.
 
-    It has the events with ``available_at < cut`` (UTC µs) in the batch version ``version``, and
-    from each partition of the view's stream those that became available at ``cut`` or later and are
-    before ``offsets[partition]`` in the log.
+    The tail of ``version`` contributes the events with ``available_at < cut`` (UTC µs). Each stream
+    partition contributes the later events whose log offset is below ``offsets[partition]``.
     """
 
     version: int
@@ -27,15 +26,18 @@ NOWHERE = Position(0, 0)
 
 @dataclass(slots=True)
 class Served:
-    """The features served for one row: values, states and substitutes, in the plan's output order.
+    """The features served for one row, in the plan's output order.
 
-    A state is ``value``, ``empty``, ``absent``, ``expired`` or ``error``, a substitute ``none``,
-    ``stale``, ``default`` or ``snapshot`` (docs/reference/semantics.md, section 7).
+    See docs/reference/semantics.md, section 7, for the meaning of states and substitutes.
 
-    ``positions`` and ``tiers`` (the cache or store that was hit, and the data's age in µs) are by
-    role. ``at`` is the time that the values are for, UTC µs: the query time, but later than the
-    newest event in a head. ``is_plain`` says that no value is an error or was substituted; it may
-    be false even in that case.
+    Attributes:
+        values: The feature values.
+        states: ``value``, ``empty``, ``absent``, ``expired`` or ``error`` for each value.
+        substitutes: ``none``, ``stale``, ``default`` or ``snapshot`` for each value.
+        positions: Each view's position, by role.
+        at: The query time (UTC µs), advanced past the newest head event if necessary.
+        tiers: The cache or store that served each role, and the data's age in µs.
+        is_plain: True guarantees that no value failed or was substituted. False means unknown.
     """
 
     values: list[Any]
@@ -70,9 +72,11 @@ class OutputGroup:
     def part(self, rows: slice) -> OutputGroup:
         """Returns the group for a slice of the rows, with only their entities."""
         indexes = self.places[rows]
-        numbers = {index: number for number, index in enumerate(dict.fromkeys(indexes))}
-        entities = [self.entities[index] for index in numbers]
-        return OutputGroup(self.role, self.outputs, entities, [numbers[index] for index in indexes])
+        new_indexes = {index: number for number, index in enumerate(dict.fromkeys(indexes))}
+        entities = [self.entities[index] for index in new_indexes]
+        return OutputGroup(
+            self.role, self.outputs, entities, [new_indexes[index] for index in indexes]
+        )
 
 
 class ServedBatch(Sequence[Served]):
@@ -103,9 +107,9 @@ class ServedBatch(Sequence[Served]):
         return ServedBatch([group.part(rows) for group in self.groups], self.at, size)
 
     def states(self) -> tuple[list[str], list[str]]:
-        """Returns all states, split into a list of only ``value`` and a list of the rest."""
-        plain = 0
-        others: list[str] = []
+        """Returns two flat lists of states: from entities with only ``value``, and all others."""
+        value_count = 0
+        other_states: list[str] = []
         for group in self.groups:
             has_other_state = [
                 states.count("value") < len(states) for _, states, *_ in group.entities
@@ -115,9 +119,9 @@ class ServedBatch(Sequence[Served]):
                 if any(has_other_state)
                 else []
             )
-            plain += (len(group.places) - len(other_indexes)) * len(group.outputs)
-            others += chain.from_iterable(group.entities[index][1] for index in other_indexes)
-        return ["value"] * plain, others
+            value_count += (len(group.places) - len(other_indexes)) * len(group.outputs)
+            other_states += chain.from_iterable(group.entities[index][1] for index in other_indexes)
+        return ["value"] * value_count, other_states
 
     def _row(self, row: int) -> Served:
         count = sum(len(group.outputs) for group in self.groups)

@@ -1,9 +1,9 @@
-"""The interface of online stores: versions with a tail from batch and a head from the stream.
+"""The online store interface. Each version combines a batch tail with streaming heads.
 
-A cell has the packed partial aggregates of one entity in one view; stores do not decode it. The
-*tail* of a version has every event that was available before its cut. The *head* of each log
-partition has what became available since. Readers see a whole version or none, and a head's cells
-and position as of the same moment. The functions at the end are rules that all stores share.
+A cell contains one entity's packed partial aggregates for one view, and is opaque to the store. A
+version's *tail* covers the events available before its cut, and each log partition's *head* covers
+the events since. Versions are published atomically, and a head's cells are always read consistently
+with its position.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 EntityKey = tuple[str, bytes]
-"""A view as ``name@fingerprint``, and the key of an entity in it."""
+"""A (view id, encoded entity key) pair. The view id has the form ``name@fingerprint``."""
 Cell = tuple[bytes, bytes]
 """An entity's key (``tondo.features.values.keys.key_bytes``) and its packed partial aggregates."""
 
@@ -24,9 +24,12 @@ Cell = tuple[bytes, bytes]
 class Version:
     """One materialization of a view.
 
-    ``view`` is ``name@fingerprint``, ``number`` counts from 1, ``cut`` is UTC µs, ``partitions`` is
-    the number of log partitions that feed its head (0: no stream), ``snapshot`` the lake snapshot
-    that its tail was read from (0: an empty table).
+    Attributes:
+        view: The view id, ``name@fingerprint``.
+        number: The version number, starting at 1.
+        cut: The timestamp (UTC µs) that separates the tail from the heads.
+        partitions: The number of log partitions, or 0 if the source has no stream.
+        snapshot: The lake snapshot that the tail was built from, or 0 for an empty table.
     """
 
     view: str
@@ -40,8 +43,10 @@ class Version:
 class Head:
     """The position of one partition's head.
 
-    ``offset``: the head has the log's events before it. ``newest``: the greatest available_at among
-    them, UTC µs. ``through``: the head has everything that was available before it, UTC µs.
+    Attributes:
+        offset: The next log offset. All earlier events have been applied.
+        newest: The latest available_at (UTC µs) of any applied event.
+        through: The watermark (UTC µs). All events available before it have been applied.
     """
 
     offset: int = 0
@@ -80,7 +85,7 @@ class OnlineReads(Protocol):
     """The read-only interface of an online store, also implemented by caches in front of it."""
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        """The published versions of a view that are still kept, the current one first."""
+        """Returns a view's retained published versions, starting with the current one."""
         ...
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
@@ -94,49 +99,49 @@ class OnlineReads(Protocol):
 
 
 class OnlineStore(OnlineReads, Protocol):
-    """Cells by view, version and entity. Every method raises Unavailable if the store is down."""
+    """Stores cells by view, version and entity. Methods raise Unavailable during an outage."""
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         """Returns the cells for every (view, key), or raises; no result is ever None."""
         ...
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
-        """Stores the complete tail of a version and returns its number of cells.
+        """Atomically writes a version's tail and returns the cell count.
 
-        The tail is stored as a whole or not at all. Writing it again replaces it. Readers see it
-        after ``publish``.
+        Any existing tail of the version is replaced. Readers see the tail after ``publish``.
         """
         ...
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
-        """Replaces cells of a partition's head and its position, in one step.
+        """Atomically upserts a partition's head cells and sets its position.
 
         Nothing changes if the stored offset is higher, so that a replay cannot roll a value back.
         """
         ...
 
     def publish(self, version: Version) -> None:
-        """Makes a version the current one of its view; the previous one stays until it is dropped.
+        """Sets the view's current version. The previous version is retained until dropped.
 
         Publishing the previous version is a rollback. Raises NotFound if the version has no tail.
         """
         ...
 
     def views(self) -> tuple[str, ...]:
-        """All views with stored data, published or not, sorted."""
+        """Returns the sorted ids of all views with stored data, including unpublished views."""
         ...
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
-        """Removes entities from a view and returns the number of removed cells.
+        """Permanently erases entities from a view and returns the number of deleted cells.
 
-        This covers the tail and the heads of every stored version, published or not. Other cells,
-        positions and versions do not change. Afterwards neither the cells nor the keys are stored
-        anywhere, not even in leftovers of interrupted writes, except as ``remains`` says. Repeating
-        the call does nothing, and neither does an unknown view. The view's heads must not be
-        written meanwhile. Raises Unavailable if the storage fails or cannot remove the data; then
-        the same call finishes the work.
+        Cells and keys are purged from every version, published or not, and from the leftovers of
+        interrupted writes. ``remains`` describes any exceptions. Other cells, positions and
+        versions are unaffected.
+
+        The call is idempotent and ignores unknown views. It must not run concurrently with writes
+        to the view's heads. Raises Unavailable if the data cannot be removed; retry to finish the
+        erasure.
         """
         ...
 
@@ -145,7 +150,7 @@ class OnlineStore(OnlineReads, Protocol):
         ...
 
     def drop(self, version: Version) -> None:
-        """Removes a version and its heads, if it exists. Raises Conflict for the current one."""
+        """Drops a version and its heads, if present. Raises Conflict for the current version."""
         ...
 
 

@@ -1,4 +1,4 @@
-"""The cells of a view's entities, computed from all of their events."""
+"""Aggregates a view's event history into one tail cell per entity."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _MERGE_BATCH_SIZE = 1_000
 def tail_cells(
     view: FeatureView, events: pa.Table, cut: int, progress: ProgressCallback | None = None
 ) -> Iterator[Cell]:
-    """A cell for every entity with events, in the order of the keys."""
+    """Aggregates events in memory and yields one cell per entity, sorted by key."""
     # Sort by entity, so that each entity's state, which is much larger than its cell, can be
     # freed as soon as its events are aggregated.
     events = deduplicate_facts(events, view).sort_by(
@@ -73,7 +73,7 @@ def _cell(key: bytes, state: EntityState, cut: int) -> Cell:
 
 
 class BucketFiles(NamedTuple):
-    """Files with rows by bucket, and how many rows each bucket has in all of them."""
+    """Spill files partitioned into buckets, and the total row count of each bucket."""
 
     files: tuple[str, ...]
     rows: Sequence[int]
@@ -81,7 +81,7 @@ class BucketFiles(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TailPart:
-    """Some buckets of a view's events, whose cells as of ``cut`` (UTC µs) go into ``result``."""
+    """A task that aggregates a range of buckets as of ``cut`` (UTC µs) into the file ``result``."""
 
     view: FeatureView
     events: tuple[str, ...]
@@ -128,7 +128,7 @@ def staged_cells(
 
 
 def write_cells(work: TailPart) -> None:
-    """Computes the cells of one part."""
+    """Computes a task's cells and writes them to its result file."""
     events = pa.concat_tables([read_partition(work.events, bucket) for bucket in work.buckets])
     cells = tail_cells(work.view, events, work.cut)
     write_parts(work.result, _tables(cells))
@@ -155,7 +155,7 @@ def _split(
 
 
 def _task_ranges(rows: Sequence[int]) -> Iterator[range]:
-    """All buckets, in ranges with enough rows for a task."""
+    """Splits the buckets into contiguous ranges, one per task."""
     start = total = 0
     for end, count in enumerate(rows, 1):
         total += count

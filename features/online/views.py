@@ -1,6 +1,6 @@
-"""The views of a plan, compiled for requests: compute values and states from an entity's cells.
+"""Computes feature values and states from an entity's cells at request time.
 
-Finished values are valid until a window moves by a hop, so they are kept until then.
+Results are memoized until a window advances by a hop.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from tondo.features.values.keys import key_reader
 
 Row = Mapping[str, Any]
 Freshness = tuple[Position, int, int]
-"""The position of an entity's cells, their newest event, and up to when they are complete (µs)."""
+"""A (position, newest available_at, watermark) tuple, with timestamps in µs."""
 UNKNOWN = Value(None, "error")
 NULL = Value(None, "absent")
 EMPTY = Value(None, "empty")
@@ -39,11 +39,13 @@ _EMPTY_ROW: Row = {}
 
 
 class ViewReader:
-    """One view of a plan; ``names`` are its features in the order of its values.
+    """Decodes cells and computes the feature values of one view in a plan.
 
-    ``key`` extracts an entity's key from a row; None if a part of it is null. ``entity`` is faster,
-    but only tells the entities of one request apart. ``windows`` has the shortest window (µs) of
-    each feature that has one.
+    Attributes:
+        names: The feature names, in value order.
+        key: Returns a row's encoded entity key, or None if any key column is null.
+        entity: A faster alternative to ``key``, only for grouping rows within a request.
+        windows: The shortest window (µs) of each windowed feature.
     """
 
     def __init__(self, plan: ViewPlan) -> None:
@@ -96,7 +98,7 @@ class ViewReader:
         return CachedEntity(cells, position, newest, through, now, result.origin)
 
     def _moment(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
-        """The position of a version and its heads, reused for the many entities of a request."""
+        """Computes a version's position and freshness, memoizing the last result."""
         last_version, last_heads, freshness = self._last
         if last_version is version and last_heads is heads:
             return freshness
@@ -108,7 +110,7 @@ class ViewReader:
         return freshness
 
     def values(self, entry: CachedEntity, q: int) -> list[ValueAndState]:
-        """The entity's values at ``q`` (µs). Raises DamagedData."""
+        """Returns the entity's values as of ``q`` (µs). Raises DamagedData for corrupt cells."""
         return self.with_time_dependent(
             self._steady_values(entry, q) if entry.cells else self._absent, q
         )
@@ -132,7 +134,7 @@ class ViewReader:
         return memo.values
 
     def _compute_memo(self, previous: Memo | None, cells: tuple[OpenCell, ...], q: int) -> Memo:
-        """The values at ``q``: reuses those that are still valid and computes the others."""
+        """Computes the values as of ``q``, reusing any from ``previous`` that are still valid."""
         starts = [(q - window) // hop for window, hop, _ in self._windows]
         parts = [
             group.since(cells, starts[i] * hop)
@@ -151,12 +153,12 @@ class ViewReader:
                 unwindowed += values
                 until = min(until, end)
             parts.append(unwindowed)
-        begins, ends = since, until
+        valid_from, valid_until = since, until
         for start, (window, hop, _) in zip(starts, self._windows, strict=True):
-            begins = max(begins, start * hop + window)
-            ends = min(ends, (start + 1) * hop + window)
+            valid_from = max(valid_from, start * hop + window)
+            valid_until = min(valid_until, (start + 1) * hop + window)
         values = self._with_steady([*chain(*parts)])
-        return Memo(starts, parts, since, until, begins, ends, values)
+        return Memo(starts, parts, since, until, valid_from, valid_until, values)
 
     def _with_steady(self, values: list[ValueAndState]) -> list[ValueAndState]:
         add_derived(values, self._steady, _EMPTY_ROW, 0)
@@ -219,7 +221,7 @@ def add_derived(
 
 
 def _groups(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
-    """Readers for the groups that contain these slots."""
+    """Creates a reader for each group that contains one of the given slots."""
     groups: dict[int, list[int]] = {}
     for index in indexes:
         number, member = slots.places[index]

@@ -1,4 +1,4 @@
-"""The online store in Cassandra. No other part of ``features.online`` uses its driver."""
+"""The Cassandra online store, the only part of ``features.online`` that uses the driver."""
 
 from tondo.features.online.cassandra.connection import CassandraOptions, Database
 from tondo.features.online.cassandra.store import CassandraStore

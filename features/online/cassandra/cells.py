@@ -61,7 +61,7 @@ class StoredPosition:
         return self.head.offset, self.again
 
     def advance_to(self, head: Head) -> StoredPosition:
-        """The position to write after this one. Raises BadInput for an offset beyond 2⁴⁷."""
+        """Returns the next position to write. Raises BadInput unless 0 <= offset < 2⁴⁷."""
         if not 0 <= head.offset < _OFFSET_LIMIT:
             raise BadInput(
                 f"the offset {head.offset} is out of range", f"Use an offset below {_OFFSET_LIMIT}."
@@ -71,18 +71,18 @@ class StoredPosition:
         return StoredPosition(head, min(rewrites, _MAX_REWRITES), self.behind)
 
     def at(self, data_centre: str) -> Head | None:
-        """The head's position in one data center; None if nothing there is reliable."""
+        """Returns the head's position in a data center, or None if it has no complete copy."""
         head = self.head if self.again >= 0 else None
         return dict(self.behind).get(data_centre, head) if self.behind else head
 
     @property
     def timestamp(self) -> int:
-        """The timestamp of the position itself."""
+        """The Cassandra write timestamp for the position row."""
         return min(self.head.offset * _OFFSET_STEP + self.again, _MAX_TIMESTAMP)
 
 
 def partition_key(key: bytes) -> bytes:
-    """The partition key of an entity: its key, or a hash if that is too long; never empty."""
+    """Returns an entity's non-empty partition key. Long entity keys are hashed."""
     if len(key) <= _MAX_KEY_BYTES:
         return b"k" + key
     return b"h" + hashlib.sha256(key).digest()
@@ -91,9 +91,9 @@ def partition_key(key: bytes) -> bytes:
 def pack_position(position: StoredPosition) -> bytes:
     """Encodes a position with a checksum."""
     behind = [[name, None if h is None else pack_head(h).hex()] for name, h in position.behind]
-    rest = orjson.dumps(behind) if behind else b""
+    lag_json = orjson.dumps(behind) if behind else b""
     return seal_cell(
-        _POSITION, pack_head(position.head) + _REWRITE_COUNT.pack(position.again) + rest
+        _POSITION, pack_head(position.head) + _REWRITE_COUNT.pack(position.again) + lag_json
     )
 
 
@@ -101,39 +101,39 @@ def unpack_position(raw: bytes, view: str) -> StoredPosition:
     """Decodes a stored position. Raises DamagedData if the checksum does not match."""
     payload = unseal_cell(_POSITION, raw, f"a head of {view}")
     (again,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
-    rest = payload[HEAD_BYTES + _REWRITE_COUNT.size :]
+    lag_json = payload[HEAD_BYTES + _REWRITE_COUNT.size :]
     behind = [
         (name, None if head is None else unpack_head(bytes.fromhex(head)))
-        for name, head in (orjson.loads(rest) if rest else ())
+        for name, head in (orjson.loads(lag_json) if lag_json else ())
     ]
     return StoredPosition(unpack_head(payload[:HEAD_BYTES]), again, tuple(behind))
 
 
 def pack_head_cell(key: bytes, cell: bytes, head: Head) -> bytes:
-    """A head's cell with the position that it was written at."""
+    """Encodes a head cell together with its write position and a checksum."""
     return seal_cell(key, pack_head(head) + cell)
 
 
 def unpack_head_cell(key: bytes, raw: bytes, description: str) -> tuple[Head, bytes]:
-    """The position that a cell was written at, and the cell. Raises DamagedData."""
+    """Decodes a head cell into (write position, cell). Raises DamagedData if it is corrupt."""
     payload = unseal_cell(key, raw, description)
     return unpack_head(payload[:HEAD_BYTES]), payload[HEAD_BYTES:]
 
 
 def new_tail(now: int) -> str:
-    """The name of a new tail."""
+    """Generates a unique name for a tail."""
     return _new_part_name(TAIL, now)
 
 
 def new_head(partition: int, offset: int, now: int) -> str:
-    """The name of a new head whose first position has this offset."""
+    """Generates a unique name for a head that starts at ``offset``."""
     return _new_part_name(f"head.{partition}", now - offset * _STEP)
 
 
 def head_timestamp(name: str, position: StoredPosition) -> int:
-    """The timestamp of a head's cells that are written at a position."""
+    """Returns the Cassandra write timestamp for head cells written at ``position``."""
     start = _base_time(name)
-    if start is None:  # a head of release 0.1, which counted from 1970
+    if start is None:  # release 0.1 used the Unix epoch as the base
         return position.head.offset * _OLD_STEP + min(position.again, _OLD_STEP - 1)
     return start + position.head.offset * _STEP + min(position.again, _STEP - 1)
 
@@ -157,6 +157,6 @@ def _new_part_name(kind: str, start: int) -> str:
 
 
 def _base_time(name: str) -> int | None:
-    """The time that a part's timestamps are counted from; None for parts of release 0.1."""
+    """Parses the base timestamp from a part name. Returns None for parts from release 0.1."""
     _, _, start = name.partition("@")
     return int(start, 16) if start else None

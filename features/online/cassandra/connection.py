@@ -1,4 +1,4 @@
-"""A session with Cassandra: runs statements, and translates the driver's errors."""
+"""A Cassandra session with retries, data center failover and error translation."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ EVERYWHERE = "every data centre"
 """The target for writes that a quorum in every data center must acknowledge."""
 
 COOLDOWN_S = 5.0
-"""Seconds for which an unresponsive data center is tried last."""
+"""How long an unresponsive data center is deprioritized, in seconds."""
 CONCURRENCY = 64
 """The maximum number of concurrent statements per call."""
 _MAX_DIRECT_STATEMENTS = 16
@@ -54,11 +54,11 @@ class DataCenters:
         self._failed_at: dict[str, float] = {}
 
     def read_order(self) -> tuple[str, ...]:
-        """The data centers to read from, in order."""
+        """Returns the data centers in read failover order, with recently failed ones last."""
         return tuple(sorted(self.all, key=self.failed_recently)) if self._failed_at else self.all
 
     def write_order(self) -> tuple[str, ...]:
-        """The data centers that may acknowledge a write, in order."""
+        """Returns the data centers that may acknowledge a write, in failover order."""
         return self.read_order() if self._writes_fail_over else (self.home,)
 
     def all_responding(self) -> bool:
@@ -102,10 +102,10 @@ class CassandraOptions:
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """A CQL statement on the tables of ``{keyspace}``.
+    """A CQL statement with a ``{keyspace}`` placeholder.
 
-    A ``serial`` one reads what lightweight transactions have agreed on. One that is not
-    ``idempotent`` is never sent to a second node speculatively.
+    ``serial`` selects LOCAL_SERIAL consistency, to read the result of lightweight transactions.
+    Only ``idempotent`` statements are executed speculatively.
     """
 
     cql: str
@@ -114,11 +114,11 @@ class Statement:
 
 
 class Database:
-    """A session with the tables that the store needs, opened by the first statement.
+    """A lazily connected Cassandra session that creates its schema if necessary.
 
-    Threads may share it, processes may not. Statements are prepared, and run at the LOCAL_QUORUM of
-    the data center being queried. Several data centers share the deadline equally. The keyspace and
-    its tables are created if they are missing. Raises Unavailable for all errors of the driver.
+    It is thread-safe but cannot be shared between processes. Statements are prepared and run at
+    LOCAL_QUORUM. The deadline is split evenly among the data centers. All driver errors are raised
+    as Unavailable.
     """
 
     def __init__(self, options: CassandraOptions) -> None:
@@ -180,19 +180,19 @@ class Database:
         return rows
 
     def _execute_with_retry(
-        self, name: str, statement: Statement, values: Sequence[Row]
+        self, data_center: str, statement: Statement, values: Sequence[Row]
     ) -> list[list[Row]]:
         """Runs a statement, retrying until the deadline while a new node is missing the tables.
 
         A lightweight transaction may be retried after it was applied. Its condition then fails, and
         the caller rereads the committed state.
         """
-        end = time.monotonic() + self._timeout_s
+        deadline = time.monotonic() + self._timeout_s
         while True:
             try:
-                return self._execute(name, self._prepare(statement), values)
+                return self._execute(data_center, self._prepare(statement), values)
             except (DriverException, ErrorMessage) as error:
-                if time.monotonic() >= end or not schema.lacks_tables(error):
+                if time.monotonic() >= deadline or not schema.lacks_tables(error):
                     raise
             threading.Event().wait(_PAUSE_S)
 
@@ -238,13 +238,13 @@ class Database:
         return down <= {host.datacenter for host in hosts if host.is_up}
 
     def write_everywhere(self, statement: Statement, values: Sequence[Row]) -> None:
-        """Writes each of the values to every data center. Raises Unavailable if one fails."""
+        """Writes rows to every data center. Raises Unavailable if any data center fails."""
         names = (EVERYWHERE if self.data_centres.all[1:] else self.data_centres.home,)
         first_success(names * _WRITE_ATTEMPTS, lambda name: self.at(name, statement, values))
 
     @property
     def session(self) -> Any:
-        """The driver's session. Raises the driver's own errors."""
+        """The driver session, connected on first use. Driver errors are not translated."""
         if self._session is None:
             started_at = time.monotonic()
             with self._lock:
@@ -253,7 +253,7 @@ class Database:
         return self._session
 
     def grace_s(self) -> int:
-        """How long Cassandra keeps tombstones, in seconds."""
+        """Returns the longest tombstone retention (``gc_grace_seconds``) of any table."""
         with translate_errors():
             keyspace = self.session.cluster.metadata.keyspaces[self._keyspace]
             return int(max(table.options["gc_grace_seconds"] for table in keyspace.tables.values()))
@@ -274,7 +274,7 @@ class Database:
         return prepared_statement
 
     def _profiles(self) -> dict[Any, Any]:
-        """A profile for each data center; the driver's own queries may go to any node."""
+        """Builds an execution profile per data center. Internal queries may use any node."""
         names = self.data_centres.all
         profiles = {n: _profile(n, ConsistencyLevel.LOCAL_QUORUM, self._timeout_s) for n in names}
         profiles[EVERYWHERE] = _profile(names[0], ConsistencyLevel.EACH_QUORUM, self._timeout_s)
@@ -282,7 +282,7 @@ class Database:
         return {EXEC_PROFILE_DEFAULT: any_node if names[1:] else profiles[names[0]], **profiles}
 
     def _connect(self, started_at: float) -> Any:
-        """A new session; threads that waited for a failed attempt do not repeat it."""
+        """Opens a session. Fails fast if another attempt has failed since ``started_at``."""
         if self._failed_at > started_at:
             raise Unavailable("Cassandra cannot be reached", _CHECK_NODES)
         options = self._options
@@ -326,10 +326,10 @@ def first_success(names: Sequence[str], query: Callable[[str], T]) -> T:
     return query(names[-1])
 
 
-def _profile(name: str, consistency: int, deadline_s: float) -> Any:
+def _profile(data_center: str, consistency: int, deadline_s: float) -> Any:
     return ExecutionProfile(
         load_balancing_policy=policies.TokenAwarePolicy(
-            policies.DCAwareRoundRobinPolicy(local_dc=name)
+            policies.DCAwareRoundRobinPolicy(local_dc=data_center)
         ),
         consistency_level=consistency,
         serial_consistency_level=ConsistencyLevel.LOCAL_SERIAL,

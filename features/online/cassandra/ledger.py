@@ -1,7 +1,7 @@
-"""The ledger of a view in Cassandra: its versions, tails that are being written, parts to remove.
+"""The per-view ledger, which tracks versions, in-progress tails and parts awaiting deletion.
 
-A ledger changes as a whole, so no part is ever forgotten: it is in the ledger before its first cell
-is written, and until its last cell is removed.
+A ledger is updated atomically, so no part can be orphaned: each part is recorded before its first
+cell is written and remains until its last cell is deleted.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from tondo.features.online.sealing import seal_cell, unseal_cell
 from tondo.features.online.store import Version
 
 ABANDONED_US = 86_400_000_000
-"""After this time, in µs, a tail that is still being written counts as abandoned."""
+"""The age (µs) at which an unfinished tail is considered abandoned."""
 
 
 @dataclass(frozen=True, slots=True)
 class VersionPart:
-    """A tail or a head: its version's number, its name, and when its status changed (UTC µs)."""
+    """A tail or head of version ``number``. ``since`` is its last status change (UTC µs)."""
 
     number: int
     name: str
@@ -39,9 +39,9 @@ class VersionPart:
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """A view's versions, the tails that are being written, and the parts to remove.
+    """A view's versions, in-progress tails and parts awaiting deletion.
 
-    ``lacking`` has pairs of a data center and a tail that is incomplete there.
+    ``lacking`` lists a (data center, tail name) pair for each incomplete copy of a tail.
     """
 
     entries: Entries = ()
@@ -50,24 +50,26 @@ class Ledger:
     lacking: tuple[tuple[str, str], ...] = ()
 
     def complete_versions(self, data_centre: str) -> Entries:
-        """The published versions with a complete tail in a data center, the current one first."""
-        missed = {tail for name, tail in self.lacking if name == data_centre}
+        """Returns the published versions whose tail is complete in a data center, current first."""
+        incomplete_tails = {tail for name, tail in self.lacking if name == data_centre}
         return tuple(
-            e for e in self.entries if e.published and e.tail and e.tail.name not in missed
+            e
+            for e in self.entries
+            if e.published and e.tail and e.tail.name not in incomplete_tails
         )
 
     def parts(self) -> list[VersionPart]:
-        """All parts of a view; those to remove are last."""
+        """Returns all live, in-progress and garbage parts, in that order."""
         live_parts = [VersionPart(number, name, 0) for number, name in _parts(self.entries)]
         return [*live_parts, *self.building, *self.garbage]
 
     def with_new_tail(self, tail: VersionPart) -> Ledger:
-        """The ledger with a tail that is being written, and with abandoned tails as garbage."""
+        """Returns a copy with ``tail`` in progress and any abandoned tails marked as garbage."""
         if tail in self.building:
             return self
-        end = tail.since - ABANDONED_US
-        abandoned = tuple(replace(p, since=tail.since) for p in self.building if p.since < end)
-        building = tuple(part for part in self.building if part.since >= end)
+        cutoff = tail.since - ABANDONED_US
+        abandoned = tuple(replace(p, since=tail.since) for p in self.building if p.since < cutoff)
+        building = tuple(part for part in self.building if part.since >= cutoff)
         return replace(self, building=(*building, tail), garbage=(*self.garbage, *abandoned))
 
     def with_complete_tail(
@@ -91,12 +93,12 @@ class Ledger:
                 "Materialize the view again.",
             )
         building = tuple(part for part in self.building if part != tail)
-        missed = (*self.lacking, *((name, tail.name) for name in sorted(lacking)))
-        ledger = replace(self, building=building, lacking=missed)
+        incomplete_tails = (*self.lacking, *((name, tail.name) for name in sorted(lacking)))
+        ledger = replace(self, building=building, lacking=incomplete_tails)
         return ledger.with_entries(with_tail(self.entries, version, file), now)
 
     def with_failed_tail(self, tail: VersionPart, now: int) -> Ledger:
-        """The ledger after writing a tail has failed; the tail is garbage."""
+        """Returns a copy with the in-progress ``tail`` marked as garbage."""
         if tail not in self.building:
             return self
         building = tuple(part for part in self.building if part != tail)
@@ -119,12 +121,12 @@ class Ledger:
         )
 
     def without_garbage(self, removed: Collection[VersionPart]) -> Ledger:
-        """The ledger after garbage was removed."""
+        """Returns a copy without the garbage parts in ``removed``."""
         return replace(self, garbage=tuple(p for p in self.garbage if p not in removed))
 
 
 def pack_ledger(view: str, ledger: Ledger) -> bytes:
-    """A ledger as bytes with a checksum."""
+    """Serializes a ledger with a checksum."""
     entries = encode(ledger.entries)
     rest = orjson.dumps([ledger.building, ledger.garbage, ledger.lacking])
     return seal_cell(view.encode(), len(entries).to_bytes(4, "big") + entries + rest)

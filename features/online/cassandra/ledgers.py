@@ -39,7 +39,7 @@ class CachedLedger:
 
 
 class Ledgers:
-    """The ledgers of all views, for one store."""
+    """Reads, caches and updates a store's view ledgers."""
 
     def __init__(self, database: Database, clock: Clock, life_us: int) -> None:
         self._database = database
@@ -49,20 +49,20 @@ class Ledgers:
         self._lock = threading.Lock()
 
     def seen(self, views: Iterable[str]) -> dict[str, CachedLedger]:
-        """The ledgers of views, from the cache if they are not too old."""
+        """Returns cached ledgers by view, refreshing any that are stale."""
         names, now = list(dict.fromkeys(views)), self._clock.now()
         # Threads do not wait for each other's reads, because their deadlines would add up.
-        old = [view for view in names if self._is_due(view, now)]
-        if old:
-            self._fetch(old)
+        stale_views = [view for view in names if self._is_due(view, now)]
+        if stale_views:
+            self._fetch(stale_views)
         return {view: self._cache[view] for view in names}
 
     def now(self, view: str) -> Ledger:
-        """A view's current ledger."""
+        """Reads a view's ledger from Cassandra, bypassing the cache."""
         return self._fetch([view])[0].ledger
 
     def views(self) -> list[str]:
-        """All views that have a ledger."""
+        """Returns the names of all views that have a ledger."""
         return [view for (view,) in self._database.rows(_VIEWS, ())]
 
     def change(self, view: str, change: Callable[[Ledger], Ledger]) -> None:
@@ -76,13 +76,15 @@ class Ledgers:
         failures = 0
         for attempt in range(_MAX_ATTEMPTS):
             self._back_off(attempt)
-            name, snapshot = self._read_committed(view)
-            after = change(snapshot.ledger)
-            if after == snapshot.ledger:
+            data_center, snapshot = self._read_committed(view)
+            new_ledger = change(snapshot.ledger)
+            if new_ledger == snapshot.ledger:
                 return
             try:
-                if self._swap(name, view, snapshot.number, pack_ledger(view, after)):
-                    self._update_cache(view, CachedLedger(after, snapshot.number + 1, snapshot.at))
+                if self._swap(data_center, view, snapshot.number, pack_ledger(view, new_ledger)):
+                    self._update_cache(
+                        view, CachedLedger(new_ledger, snapshot.number + 1, snapshot.at)
+                    )
                     return
             except Unavailable:
                 failures += 1
@@ -94,13 +96,13 @@ class Ledgers:
         )
 
     def _back_off(self, attempt: int) -> None:
-        """Waits for a random time, longer after each attempt, so that each writer gets its turn."""
+        """Sleeps with jittered exponential backoff to reduce contention between writers."""
         max_delay_s = min(_INITIAL_BACKOFF_S * 2**attempt, _MAX_BACKOFF_S)
         if attempt:
             threading.Event().wait(random.uniform(0, max_delay_s))
 
     def _read_committed(self, view: str) -> tuple[str, CachedLedger]:
-        """The data center with the latest state of a ledger, and that state."""
+        """Returns (data center, ledger) for the newest committed revision."""
         names, now = self._database.data_centres.write_order(), self._clock.now()
         results = self._database.each(names, _READ_SERIAL, [(view,)])
         states = {name: _parse_ledger(view, rows, now) for name, (rows,) in results.items()}
@@ -108,15 +110,15 @@ class Ledgers:
         self._update_cache(view, states[latest])
         return latest, states[latest]
 
-    def _swap(self, name: str, view: str, number: int, raw: bytes) -> bool:
-        """Replaces the ledger if its state still has this number; returns whether it did.
+    def _swap(self, data_center: str, view: str, revision: int, raw: bytes) -> bool:
+        """Compare-and-sets the ledger against the expected revision. Returns True on success.
 
-        If all data centers respond, each of them then has the new state.
+        The write targets every data center if all of them are healthy.
         """
-        is_home = name == self._database.data_centres.home
-        target = EVERYWHERE if is_home and self._database.can_write_everywhere() else name
-        if number:
-            (rows,) = self._database.at(target, _REPLACE, [(number + 1, raw, view, number)])
+        is_home = data_center == self._database.data_centres.home
+        target = EVERYWHERE if is_home and self._database.can_write_everywhere() else data_center
+        if revision:
+            (rows,) = self._database.at(target, _REPLACE, [(revision + 1, raw, view, revision)])
         else:
             (rows,) = self._database.at(target, _INSERT, [(view, 1, raw)])
         return bool(rows[0][0])
@@ -135,7 +137,7 @@ class Ledgers:
         return [self._cache[view] for view in views]
 
     def _update_cache(self, view: str, snapshot: CachedLedger) -> CachedLedger:
-        """Caches a ledger unless a later state is cached; returns the later one."""
+        """Caches a ledger unless a newer revision is cached, and returns the cached ledger."""
         with self._lock:
             current = self._cache.get(view)
             if current is None or current.number <= snapshot.number:

@@ -1,4 +1,4 @@
-"""Tails and heads in Cassandra: written, read by entity, and removed with their manifests."""
+"""Cassandra storage for the cells and manifests of tails and heads."""
 
 from __future__ import annotations
 
@@ -48,9 +48,9 @@ _DELETE_MANIFEST_CHUNK = Statement(
 _DELETE_MANIFEST = Statement("DELETE FROM {keyspace}.manifests WHERE part = ? AND bucket = ?")
 
 PartKey = tuple[str, int, str]
-"""The view, the version's number, and the part's name."""
+"""A (view, version number, part name) tuple."""
 LaggingDataCenters = tuple[tuple[str, Head | None], ...]
-"""Data centers that lack part of a head, and the position up to which each has everything."""
+"""A (data center, last complete position) pair for each incomplete copy of a head."""
 _MAX_BACKLOG_CELLS = 50_000
 
 
@@ -67,8 +67,8 @@ class PartStore:
     ) -> tuple[int, frozenset[str]]:
         """Writes a tail. Returns the cell count and the data centers with a complete copy.
 
-        If a key occurs twice, its last cell counts. Keys out of order cost a read each, to find out
-        whether they occurred before. Memory holds one chunk.
+        For duplicate keys, the last cell wins. Each out-of-order key requires a read to detect
+        duplicates. Only one chunk is held in memory at a time.
         """
         count, acked_by = 0, frozenset(self._database.data_centres.all)
         max_key: bytes | None = None
@@ -85,15 +85,15 @@ class PartStore:
     def fill_head(
         self, view: str, head: VersionPart, cells: Mapping[bytes, bytes], position: StoredPosition
     ) -> tuple[dict[bytes, bytes], frozenset[str]]:
-        """Writes cells of a head at a position; stored cells of a later position stay.
+        """Writes head cells at a position, without overwriting cells from a later position.
 
-        Returns the written cells, including those that a data center had missed, and the data
-        centres that have all of them.
+        Returns the written cells, including any from the backlog, and the data centers that
+        acknowledged all of them.
         """
-        new = {
+        new_cells = {
             partition_key(key): pack_head_cell(key, c, position.head) for key, c in cells.items()
         }
-        all_cells = self.backlog.with_pending(head.name, new)
+        all_cells = self.backlog.with_pending(head.name, new_cells)
         timestamp = head_timestamp(head.name, position)
         acked_by = frozenset(self._database.data_centres.all)
         for chunk in batch_cells(all_cells.items(), _CHUNK_BYTES, _CHUNK_CELLS):
@@ -104,7 +104,7 @@ class PartStore:
     def read(
         self, data_centre: str, places: Mapping[bytes, Sequence[PartKey]]
     ) -> dict[tuple[bytes, str], bytes]:
-        """The existing cells by key and part, read with one statement for each entity."""
+        """Returns the stored cells by (key, part name), using one query per entity."""
         queries = [(partition_key(key), list(parts)) for key, parts in places.items()]
         results = self._database.at(data_centre, _READ, queries)
         return {
@@ -114,7 +114,7 @@ class PartStore:
         }
 
     def remove(self, view: str, part: VersionPart, timestamp: int) -> None:
-        """Removes all cells of a part, then its manifest; can be repeated after an interruption."""
+        """Deletes a part's cells and then its manifest. Safe to retry if interrupted."""
         for bucket in range(_BUCKETS):
             for (entities,) in self._database.rows(_READ_MANIFEST, (part.name, bucket)):
                 rows = [(timestamp, entity, view, part.number, part.name) for entity in entities]
@@ -122,10 +122,9 @@ class PartStore:
             self._database.write(_DELETE_MANIFEST, [(part.name, bucket)])
 
     def erase(self, view: str, part: VersionPart, keys: Collection[bytes]) -> int:
-        """Removes entities from a part and its manifest; returns the number of removed cells.
+        """Deletes entities from a part and its manifest. Returns the number of deleted cells.
 
-        A head's writer may write the entities again later, because the removal has the timestamp of
-        the removed cell.
+        Each tombstone reuses the deleted cell's timestamp, so it does not shadow later writes.
         """
         entities = {partition_key(key) for key in keys}
         queries = [(entity, view, part.number, part.name) for entity in entities]
@@ -163,18 +162,18 @@ class PartStore:
         return self._database.write(_WRITE, rows)
 
     def _add_to_manifest(self, name: str, entities: list[bytes]) -> None:
-        """Lists entities in a part's manifest."""
+        """Appends entities to a part's manifest."""
         chunk = uuid.uuid4()
         self._database.write(_WRITE_MANIFEST, [(name, chunk.int % _BUCKETS, chunk, entities)])
 
     def _add_new_to_manifest(self, name: str, entities: list[bytes]) -> None:
-        """Lists entities in a part's manifest, except those that this process listed recently."""
-        new = [entity for entity in entities if (name, entity) not in self._manifest_cache]
-        if new:
-            self._add_to_manifest(name, new)
+        """Appends entities to a part's manifest, skipping any this process added recently."""
+        new_entities = [entity for entity in entities if (name, entity) not in self._manifest_cache]
+        if new_entities:
+            self._add_to_manifest(name, new_entities)
             if len(self._manifest_cache) > _MAX_TRACKED_ENTITIES:
                 self._manifest_cache.clear()
-            self._manifest_cache.update((name, entity) for entity in new)
+            self._manifest_cache.update((name, entity) for entity in new_entities)
 
     def _count(self, view: str, tail: VersionPart, keys: list[bytes]) -> int:
         """Counts the keys that are already in the tail."""
@@ -185,7 +184,7 @@ class PartStore:
 def _require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
     if not acked_by:
         raise Unavailable(
-            "no data center has all of the written cells, because each was down for a while",
+            "no data center has all of the written cells: each was down during part of the write",
             "Retry the write.",
         )
     return acked_by
@@ -205,7 +204,7 @@ class Backlog:
         self._pending: dict[str, dict[bytes, bytes]] = {}
 
     def with_pending(self, part: str, cells: dict[bytes, bytes]) -> dict[bytes, bytes]:
-        """The cells of a flush, and those of earlier ones that a data center has missed."""
+        """Returns ``cells`` merged with the unacknowledged cells of earlier flushes."""
         pending = self._pending.get(part)
         return cells if pending is None else {**pending, **cells}
 
@@ -235,6 +234,6 @@ class Backlog:
         return tuple(sorted(behind.items()))
 
     def forget(self, part: str, entities: Collection[bytes]) -> None:
-        """Forgets the missed cells of these entities, because they are erased."""
+        """Drops the pending cells of erased entities."""
         for entity in entities:
             self._pending.get(part, {}).pop(entity, None)

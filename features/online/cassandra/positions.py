@@ -1,8 +1,8 @@
-"""The positions of heads in Cassandra.
+"""Cassandra storage for head positions.
 
-A position is written after the cells of its flush, and read before the cells. So cells may be later
-than the position that was read, but never earlier. Positions can therefore be cached for a while,
-and each cell has its own position in case it is later.
+A position is written after its cells and read before them, so cells can be newer than the position
+but never older. This makes positions safe to cache. Each cell also stores the position at which it
+was written.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ NO_POSITION = StoredPosition(Head())
 
 
 class Positions:
-    """The positions of all heads, for one store."""
+    """Reads, caches and writes a store's head positions."""
 
     def __init__(self, database: Database, clock: Clock, life_us: int) -> None:
         self._database = database
@@ -38,20 +38,28 @@ class Positions:
         self._lock = threading.Lock()
 
     def seen(self, view: str, parts: Sequence[str]) -> list[StoredPosition]:
-        """The positions of a view's heads, from the cache if they are not too old."""
+        """Returns the cached positions of a view's heads, refreshing any that are stale."""
         now = self._clock.now()
-        old = [part for part in parts if self._is_due(part, now)]
+        stale_parts = [part for part in parts if self._is_due(part, now)]
         # On first use, query every data center: one that just recovered may be behind.
-        names = () if self._cache.keys() >= set(old) else self._database.data_centres.read_order()
-        new = dict(zip(old, self._fetch(view, old, names), strict=True)) if old else {}
-        return [new.get(part) or self._cache.get(part, (0, NO_POSITION))[1] for part in parts]
+        data_centers = (
+            ()
+            if self._cache.keys() >= set(stale_parts)
+            else self._database.data_centres.read_order()
+        )
+        refreshed = (
+            dict(zip(stale_parts, self._fetch(view, stale_parts, data_centers), strict=True))
+            if stale_parts
+            else {}
+        )
+        return [refreshed.get(part) or self._cache.get(part, (0, NO_POSITION))[1] for part in parts]
 
     def now(self, view: str, part: str) -> StoredPosition:
-        """A head's current position: the latest one in any data center."""
+        """Reads a head's latest position from the writable data centers, bypassing the cache."""
         return self._fetch(view, [part], self._database.data_centres.write_order())[0]
 
     def write(self, part: str, position: StoredPosition) -> None:
-        """Writes a head's position; an earlier one changes nothing."""
+        """Writes a head's position. Has no effect if a later position is already stored."""
         self._database.write(_WRITE, [(part, pack_position(position), position.timestamp)])
         self._update_cache(part, position, self._clock.now())
 
@@ -63,9 +71,9 @@ class Positions:
     def _fetch(
         self, view: str, parts: list[str], names: Sequence[str] = ()
     ) -> list[StoredPosition]:
-        """Reads positions from these data centers, or else from the first that responds."""
+        """Reads positions from the given data centers, or by default the first to respond."""
         now = self._clock.now()
-        if len(self._cache) > _MAX_CACHE_SIZE:  # most are of removed versions
+        if len(self._cache) > _MAX_CACHE_SIZE:  # most entries belong to dropped versions
             self._cache.clear()
         values = [(part,) for part in parts]
         if names:

@@ -1,4 +1,4 @@
-"""The tables of the online store in Cassandra."""
+"""The Cassandra schema of the online store."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def _replication(copies: Mapping[str, int]) -> str:
 def _check_replication(
     keyspace: str, strategy: Any, data_centres: Sequence[str], replication: int
 ) -> None:
-    """Raises BadInput for a data center without replicas, where every quorum would be empty."""
+    """Raises BadInput if the keyspace is not replicated to every configured data center."""
     factors = dict(getattr(strategy, "dc_replication_factors", {}))
     missing = [name for name in data_centres if not factors.get(name)]
     if missing:
@@ -105,10 +105,10 @@ def _check_replication(
 
 
 def lacks_tables(error: Exception) -> bool:
-    """Whether a statement has failed only because some node does not know its table yet.
+    """Checks whether an error was caused by a node that has not received the schema yet.
 
-    A node that was down when the tables were created gets them from the others a few seconds after
-    it has started. Until then it refuses every statement on them, also those forwarded to it.
+    A node that was down when the tables were created syncs the schema a few seconds after startup.
+    Until then it rejects all statements on those tables, including forwarded ones.
     """
     if isinstance(error, CoordinationFailure):  # from the replicas
         return _INCOMPATIBLE_SCHEMA in (error.error_code_map or {}).values()

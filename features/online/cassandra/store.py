@@ -1,10 +1,9 @@
-"""An online store in Cassandra that scales with the cluster and needs a quorum to be available.
+"""A horizontally scalable online store on Cassandra, using quorum reads and writes.
 
-Each entity is one partition, read with one statement. Versions change by compare-and-set on the
-view's ledger; a tail or head counts once the ledger names it. The timestamps of a head's
-cells rise with its offsets, so the order in which writes arrive does not matter. Parts that the
-ledger no longer names are removed key by key after a grace period, when readers with an older
-ledger have finished.
+Each entity is one partition and is read with one query. Versions are updated by compare-and-set on
+the view's ledger, and a tail or head is visible once the ledger references it. Head write
+timestamps increase with the log offset, so writes may arrive out of order. Unreferenced parts are
+deleted key by key after a grace period that lets in-flight reads finish.
 """
 
 from __future__ import annotations
@@ -43,10 +42,10 @@ _MAX_ATTEMPTS = 3
 
 
 class CassandraStore(OnlineStore):
-    """Implements OnlineStore for all processes that share a Cassandra.
+    """An OnlineStore backed by a shared Cassandra cluster.
 
-    A process sees its own writes at once, and those of others after at most ``life_s``. Each head
-    has one writer at a time; if there are two for a while, the higher offset wins. Raises
+    A process sees its own writes immediately, and other processes' writes within ``life_s``
+    seconds. Each head has a single writer; if two briefly overlap, the higher offset wins. Raises
     DamagedData for corrupt cells.
     """
 
@@ -102,15 +101,15 @@ class CassandraStore(OnlineStore):
         for an unknown partition.
         """
         catalog.check_partition(version, partition)
-        new = dict(cells)
+        new_cells = dict(cells)
         name = self._head(version, partition, head.offset)
-        before = self._positions.now(version.view, name)
-        if head.offset < before.head.offset:
+        previous = self._positions.now(version.view, name)
+        if head.offset < previous.head.offset:
             return
-        position = before.advance_to(head)
+        position = previous.advance_to(head)
         part = VersionPart(version.number, name, 0)
-        all_cells, acked_by = self._parts.fill_head(version.view, part, new, position)
-        behind = self._parts.backlog.after(name, before, all_cells, acked_by)
+        all_cells, acked_by = self._parts.fill_head(version.view, part, new_cells, position)
+        behind = self._parts.backlog.after(name, previous, all_cells, acked_by)
         self._positions.write(name, dataclasses.replace(position, behind=behind))
 
     def publish(self, version: Version) -> None:
@@ -173,10 +172,10 @@ class CassandraStore(OnlineStore):
         )
 
     def drop(self, version: Version) -> None:
-        """Removes a version and its heads, if it exists. Raises Conflict for the current one.
+        """Drops a version and its heads, if present. Raises Conflict for the current version.
 
-        New reads do not see it any more. The next write to its view after the grace period removes
-        its cells.
+        The version is hidden from new reads. Its cells are deleted by the first write to the view
+        after the grace period.
         """
         self._ledgers.change(
             version.view,
@@ -189,25 +188,25 @@ class CassandraStore(OnlineStore):
     def _answered(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         """Reads from the first data center with complete data, or else the first to respond."""
         names = self._database.data_centres.read_order()
-        behind: list[str] = []
+        lagging: list[str] = []
         for name in names[:-1]:
             try:
                 return self._read(name, entities, at, strict=True)
             except Lacking:
-                behind.append(name)
+                lagging.append(name)
             except Unavailable:
                 continue
         try:
-            return self._read(names[-1], entities, at, strict=bool(behind))
+            return self._read(names[-1], entities, at, strict=bool(lagging))
         except Unavailable:
-            if not behind:
+            if not lagging:
                 raise
-        return first_success(behind, lambda name: self._read(name, entities, at, strict=False))
+        return first_success(lagging, lambda name: self._read(name, entities, at, strict=False))
 
     def _read(
         self, name: str, entities: Sequence[EntityKey], at: int, strict: bool
     ) -> list[EntityCells]:
-        """Reads from one data center. If ``strict``, raises Lacking for incomplete data."""
+        """Reads from one data center. In ``strict`` mode, fails if its data is incomplete."""
         ledgers = self._ledgers.seen(view for view, _ in entities)
         entries = {
             view: _entry_at(snapshot.ledger, at, name, strict) for view, snapshot in ledgers.items()
@@ -229,7 +228,7 @@ class CassandraStore(OnlineStore):
         ]
 
     def _moment(self, entry: VersionEntry, data_centre: str, strict: bool) -> list[Head]:
-        """For each partition, the minimum position of a version's head in a data center."""
+        """Returns a lower bound on each partition's head position in a data center."""
         names = [name for name in entry.heads if name is not None]
         positions = dict(zip(names, self._positions.seen(entry.version.view, names), strict=True))
         if strict and any(data_centre in dict(position.behind) for position in positions.values()):
@@ -241,7 +240,7 @@ class CassandraStore(OnlineStore):
         ]
 
     def _head(self, version: Version, partition: int, offset: int) -> str:
-        """The name of a partition's head, created if necessary for a position with this offset."""
+        """Returns the name of a partition's head, creating it at ``offset`` if necessary."""
         existing = catalog.entry_of(self._ledgers.now(version.view).entries, version).heads[
             partition
         ]
@@ -259,17 +258,17 @@ class CassandraStore(OnlineStore):
         return self._head(version, partition, offset)
 
     def _sweep(self, view: str) -> None:
-        """Removes garbage after the grace period; if that fails, the next write tries again."""
+        """Deletes garbage older than the grace period. Failures are retried on the next write."""
         now = self._clock.now()
-        end = now - self._grace_us
+        cutoff = now - self._grace_us
         with contextlib.suppress(Unavailable):
-            old = tuple(p for p in self._ledgers.now(view).garbage if p.since <= end)
-            for part in old:
-                last = self._positions.now(view, part.name)
-                self._parts.remove(view, part, removal_timestamp(part.name, last, now))
+            expired_parts = tuple(p for p in self._ledgers.now(view).garbage if p.since <= cutoff)
+            for part in expired_parts:
+                last_position = self._positions.now(view, part.name)
+                self._parts.remove(view, part, removal_timestamp(part.name, last_position, now))
                 self._positions.remove(part.name)
-            if old:
-                self._ledgers.change(view, lambda ledger: ledger.without_garbage(old))
+            if expired_parts:
+                self._ledgers.change(view, lambda ledger: ledger.without_garbage(expired_parts))
 
 
 class Lacking(Unavailable):

@@ -1,4 +1,4 @@
-"""Decides which thread refreshes a cached value.
+"""Refreshes cached values early to prevent cache stampedes.
 
 Threads do not wait for each other's reads, so all of them would refetch an expired value at once.
 To avoid that, one thread refreshes it early while the others still use the cached value.
@@ -20,7 +20,7 @@ class EarlyRefresh:
         self._lock = threading.Lock()
 
     def is_due(self, name: str, read_at: int, now: int) -> bool:
-        """Whether the caller must read a value again that was last read at ``read_at`` (UTC µs)."""
+        """Whether the caller should refresh a value last read at ``read_at`` (UTC µs)."""
         age = now - read_at
         if not 0 <= age < self._ttl_us:
             return True

@@ -1,4 +1,4 @@
-"""The online store in LMDB files. No other part of ``features.online`` uses LMDB."""
+"""The embedded online store, the only part of ``features.online`` that uses LMDB."""
 
 from tondo.features.online.lmdb.copied import CopiedStore, share
 from tondo.features.online.lmdb.store import LmdbStore

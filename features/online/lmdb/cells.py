@@ -1,4 +1,4 @@
-"""Cells and positions of heads in LMDB: their keys, their checksums, and how to read them."""
+"""Reads and writes checksummed cells and head positions in LMDB."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Get = Callable[[bytes], Any]
 """Looks up a stored key in one file, in one transaction; returns bytes or None."""
 
 ReadSnapshot = tuple[Version, Get, Sequence[Get | None], tuple[Head, ...]]
-"""A version, lookups in its tail and in each head, and the heads' positions."""
+"""A (version, tail getter, head getters, head positions) tuple."""
 
 
 @dataclass(slots=True)
@@ -32,9 +32,10 @@ class HeadFile:
 
 @dataclass(slots=True)
 class VersionFiles:
-    """A version's open files; a partition without a head has the position ``never``.
+    """A version's open tail and head files.
 
-    ``positions`` are those that were returned last. The same tuple is returned until a head moves.
+    ``never`` is the position reported for partitions without a head. ``positions`` caches the last
+    result, so that the same tuple is reused until a head advances.
     """
 
     version: Version
@@ -48,11 +49,11 @@ class VersionFiles:
         tail = self.tail().get
         if not self.heads:
             return self.version, tail, (), ()
-        gets: list[Get | None] = []
+        getters: list[Get | None] = []
         positions = []
         for head in self.heads:
             if head is None:
-                gets.append(None)
+                getters.append(None)
                 positions.append(self.never)
                 continue
             txn = head.begin()
@@ -60,17 +61,17 @@ class VersionFiles:
             if txn_id != txn.id():  # decoding costs more than everything else here
                 position = read_position(txn)
                 head.known = txn.id(), position
-            gets.append(txn.get)
+            getters.append(txn.get)
             positions.append(position)
         cached_positions = self.positions
         if not cached_positions or any(map(operator.is_not, positions, cached_positions)):
             cached_positions = self.positions = tuple(positions)
-        return self.version, tail, gets, cached_positions
+        return self.version, tail, getters, cached_positions
 
 
-def find(moment: ReadSnapshot, key: bytes) -> EntityCells:
+def find(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
     """Looks up an entity's cells. Raises DamagedData if a cell is corrupt."""
-    version, tail, heads, positions = moment
+    version, tail, heads, positions = snapshot
     stored = key if 0 < len(key) < _KEY_BYTES else stored_key(key)
     seed = crc32(key)
     cell = tail(stored)
@@ -92,14 +93,14 @@ def find(moment: ReadSnapshot, key: bytes) -> EntityCells:
 
 
 def stored_key(key: bytes) -> bytes:
-    """A key that LMDB can store; long ones are hashed to a length that no other key has."""
+    """Returns a valid LMDB key. Empty and long keys are hashed to a reserved length."""
     if 0 < len(key) < _KEY_BYTES:
         return key
     return (hashlib.sha256(key).digest() * 16)[:_KEY_BYTES]
 
 
 def read_position(txn: Any) -> Head:
-    """A head's position in a transaction. Raises DamagedData if it is corrupt."""
+    """Reads a head's position. Raises DamagedData if it is missing or corrupt."""
     raw = txn.get(_POSITION)
     if raw is None or crc32(raw, crc32(_POSITION)) != RESIDUE:
         raise damage_error("the position of a head")

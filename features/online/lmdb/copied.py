@@ -24,7 +24,7 @@ Stamp = tuple[int, int]
 
 
 class CopiedStore(OnlineReads):
-    """Implements OnlineReads on the latest local copy. Raises Unavailable if there is none yet.
+    """A read-only local copy of a shared store. Raises Unavailable until it is first copied.
 
     The files of a copy are deleted once they are open, so that they disappear with the process,
     even if it crashes.
@@ -43,7 +43,7 @@ class CopiedStore(OnlineReads):
         return self._current().read(entities, at)
 
     def refresh(self) -> bool:
-        """Copies the store if it has changed, and returns whether it has.
+        """Updates the local copy if the shared store has changed. Returns True if it did.
 
         Raises DamagedData or Unavailable if it cannot be read, and keeps the previous copy.
         """
@@ -78,7 +78,7 @@ class CopiedStore(OnlineReads):
 
     def _copied(self) -> LmdbStore:
         with tempfile.TemporaryDirectory(prefix="tondo-outage-") as folder:
-            # The catalog first: if a file that it names is removed meanwhile, this is detected.
+            # Download the catalog first, so that a concurrently deleted tail is detected.
             for name in (_CATALOG, *filter(_is_tail, self._shared.sizes())):
                 self._shared.download(name, Path(folder) / name)
             store = LmdbStore(Path(folder))

@@ -43,14 +43,14 @@ _OPEN_LOCK = threading.Lock()
 
 
 def build_tail(path: Path, cells: Iterable[Cell]) -> int:
-    """Fills a new file and returns its number of cells, once all are on disk."""
+    """Writes cells to a new tail file, syncs it to disk and returns the cell count."""
     return _build(path, ((stored_key(key), seal_cell(key, cell)) for key, cell in cells))
 
 
 def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes]) -> None:
-    """Copies a file except for some stored keys, and syncs the copy to disk.
+    """Copies an LMDB file without ``excluded_keys`` and syncs the copy to disk.
 
-    LMDB's own compacting copy would copy whole pages, including what was deleted from them.
+    LMDB's compacting copy is unsuitable because it copies whole pages, including deleted data.
     """
     with environment.begin(buffers=False) as txn:
         _build(path, ((key, cell) for key, cell in txn.cursor() if key not in excluded_keys))
@@ -87,7 +87,7 @@ def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any
             path.stat()
         new_environment = _open_or_raise(path, options)
         if not (create or options.get("readonly") or new_environment.stat()["entries"]):
-            # LMDB has created a file that was removed a moment ago: others always have entries.
+            # Valid files are never empty, so LMDB must have recreated a just-deleted file.
             new_environment.close()
             remove(path)
             raise _not_found_error(path)
@@ -105,10 +105,10 @@ def _open_or_raise(path: Path, options: dict[str, Any]) -> Any:
 
 
 def _open(path: Path, **options: Any) -> Any:
-    """Opens a file that this process does not have open.
+    """Opens an LMDB file, retrying on spurious "already open" errors.
 
-    The binding identifies open files by inode. While another thread closes a file, its inode may
-    already belong to a new one, which then looks open for a moment.
+    The binding tracks open files by inode. A new file may reuse the inode of a file that another
+    thread is still closing, and then briefly appears to be open.
     """
     for _ in range(_CLOSING_TRIES):
         try:
@@ -146,13 +146,13 @@ def is_locked(path: Path) -> bool:
 
 def remove(path: Path) -> None:
     """Removes a file and its lock file, if they exist."""
-    # The lock file last: LMDB opens it first, so it never combines a new lock with old data.
+    # Delete the lock file last, so that LMDB never pairs a new lock file with old data.
     path.unlink(missing_ok=True)
     path.with_name(f"{path.name}-lock").unlink(missing_ok=True)
 
 
 def checksum_of(path: Path) -> int:
-    """The CRC-32 of a whole file."""
+    """Computes a file's CRC-32."""
     checksum = 0
     with path.open("rb") as file:
         while block := file.read(1 << 20):
@@ -170,12 +170,12 @@ def translate_errors(what: str) -> Iterator[None]:
 
 
 def translate_error(subject: str, error: Exception) -> FeatureError:
-    """DamagedData if stored data is missing or unreadable, else Unavailable."""
+    """Maps an error to DamagedData for missing or corrupt data, and otherwise to Unavailable."""
     if isinstance(error, _CORRUPTION_ERRORS):
         return damage_error(subject)
     if isinstance(error, lmdb.MapFullError):
         return Unavailable(f"{subject} is full: {error}", "Materialize the view more often.")
     return Unavailable(
         f"{subject} cannot be reached: {error}",
-        "Check that the disk is neither full nor read-only.",
+        "Check that the disk is writable and has free space.",
     )

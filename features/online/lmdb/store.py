@@ -49,7 +49,7 @@ from tondo.features.online.store import (
 from tondo.features.system.files import sync_folder
 
 HEAD_BYTES = 16 << 30
-"""The maximum size of one partition's head. The file only takes the space that it needs."""
+"""The maximum size of a partition's head file, which grows on demand."""
 
 _CATALOG_BYTES = 1 << 30
 _MAX_READERS = 1024
@@ -57,7 +57,7 @@ _MAX_READERS = 1024
 
 @dataclass(slots=True)
 class _OpenView:
-    """The open files of a view's current version, and of the previous one once it is needed."""
+    """The open files of a view's current version and its lazily opened previous version."""
 
     current: VersionFiles
     published: tuple[Version, ...]
@@ -76,7 +76,7 @@ class _OpenView:
 
 @dataclass(slots=True)
 class _CatalogState:
-    """The content of ``versions.lmdb`` in its transaction ``number``."""
+    """A snapshot of ``versions.lmdb`` at transaction id ``number``."""
 
     number: int = -1
     raw: dict[bytes, bytes] = field(default_factory=dict)
@@ -84,7 +84,7 @@ class _CatalogState:
     serving: dict[str, _OpenView] = field(default_factory=dict)
 
     def of(self, view: str) -> Entries:
-        """A view's versions. Raises DamagedData if they cannot be read."""
+        """Returns a view's version entries. Raises DamagedData if they are corrupt."""
         key = stored_key(view.encode())
         entries = self.entries.get(key)
         if entries is None and key in self.raw:
@@ -93,10 +93,10 @@ class _CatalogState:
 
 
 class LmdbStore(OnlineStore):
-    """Implements OnlineStore for the processes of one node.
+    """An embedded OnlineStore shared by the processes on one node.
 
-    Each head has one writing process at a time. Writes are on disk when the call returns. Raises
-    DamagedData for damaged cells, Unavailable if the disk is full.
+    Each head has a single writer process. Writes are durable when the call returns. Raises
+    DamagedData for corrupt cells and Unavailable if the disk is full.
     """
 
     def __init__(self, root: Path, *, head_bytes: int = HEAD_BYTES) -> None:
@@ -131,7 +131,7 @@ class LmdbStore(OnlineStore):
             write_to_head(self._head(version, partition), rows, head)
 
     def publish(self, version: Version) -> None:
-        """Makes a version the current one of its view.
+        """Sets the view's current version.
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
@@ -182,7 +182,7 @@ class LmdbStore(OnlineStore):
             raise damage_error(f"the tail {tail.name}")
 
     def remains(self) -> tuple[str, ...]:
-        """Returns nothing, because the files are replaced."""
+        """Returns an empty tuple: erasure rewrites the files and leaves no residual data."""
         return ()
 
     def drop(self, version: Version) -> None:
@@ -196,10 +196,10 @@ class LmdbStore(OnlineStore):
             return tuple(sorted({e.version.view for view in state.entries.values() for e in view}))
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
-        """Removes entities from every version of a view; returns the number of removed cells.
+        """Erases entities from every version of a view. Returns the number of deleted cells.
 
-        Each file that contains one is replaced by a copy without them. A single transaction on
-        ``versions.lmdb`` then switches to all of the copies.
+        Each affected file is rewritten without the entities. A single transaction on
+        ``versions.lmdb`` then switches to the new files.
         """
         stored_keys, removed = frozenset(map(stored_key, keys)), list[int]()
 
@@ -222,7 +222,7 @@ class LmdbStore(OnlineStore):
     def _renewed(
         self, environment: Any, name: str, stored_keys: frozenset[bytes], removed: list[int]
     ) -> str:
-        """The name of a copy without these keys, or of the file itself if it has none of them."""
+        """Copies a file without the keys and returns the new name, or ``name`` if none match."""
         with environment.begin() as txn:
             removed.append(sum(txn.get(key) is not None for key in stored_keys))
         if not removed[-1]:
@@ -308,13 +308,13 @@ class LmdbStore(OnlineStore):
                 if old.raw.get(key := stored_key(view.encode())) == raw.get(key)
             }
             self._state = _CatalogState(txn.id(), raw, entries, serving)
-            used = catalog.files(entry for view in entries.values() for entry in view)
-            for name in self._environments.keys() - used:
+            referenced_files = catalog.files(entry for view in entries.values() for entry in view)
+            for name in self._environments.keys() - referenced_files:
                 del self._environments[name]
             return self._state
 
     def _head(self, version: Version, partition: int) -> Any:
-        """The file of a partition's head, created if necessary."""
+        """Opens a partition's head file, creating it if necessary."""
         while True:
             state = self._now()
             name = catalog.entry_of(state.of(version.view), version).heads[partition]
@@ -340,7 +340,7 @@ class LmdbStore(OnlineStore):
 
     @contextlib.contextmanager
     def _new_file(self, version: Version) -> Iterator[Path]:
-        """A file for a tail, locked while it is built, and removed if it is not used."""
+        """Yields a new, locked tail file, which is deleted on exit unless it was committed."""
         with self._catalog.begin(write=True) as txn:
             self._sweep(txn)
             path = self._root / _file_name(version, "tail")
@@ -368,23 +368,25 @@ class LmdbStore(OnlineStore):
                 files.remove(self._root / name)
 
     def _sweep(self, txn: Any) -> None:
-        """Removes the files of interrupted writes.
+        """Deletes files orphaned by interrupted writes.
 
-        While the write transaction of ``versions.lmdb`` is open, no other process is about to name
-        a file there, except tails that are being built, and those are locked.
+        The caller holds the catalog's write transaction, so the only unreferenced files still in
+        use are tails being built, which are locked.
         """
         try:
-            used = catalog.files(entry for _, raw in txn.cursor() for entry in catalog.decode(raw))
+            referenced_files = catalog.files(
+                entry for _, raw in txn.cursor() for entry in catalog.decode(raw)
+            )
         except DamagedData:
             return
         names = {name.removesuffix("-lock") for name in os.listdir(self._root)}
-        for name in names - used:
+        for name in names - referenced_files:
             if name.endswith((".tail", ".head")) and not files.is_locked(self._root / name):
                 files.remove(self._root / name)
 
 
 def _decode_entries(old: _CatalogState, key: bytes, raw: bytes) -> Entries | None:
-    """A view's versions; None if they are damaged, so that other views can still be read."""
+    """Decodes a view's entries. Returns None if corrupt, so other views stay readable."""
     if old.raw.get(key) == raw:
         return old.entries.get(key)
     try:

@@ -1,4 +1,4 @@
-"""The online store in Redis. No other part of ``features.online`` uses the Redis client."""
+"""The Redis online store, the only part of ``features.online`` that uses the Redis client."""
 
 from tondo.features.online.redis.cache import RedisTier
 from tondo.features.online.redis.connection import RedisOptions, connect, connect_cluster

@@ -1,4 +1,4 @@
-"""A cache in Redis that all replicas share. It may lose anything at any time."""
+"""A best-effort Redis cache shared by all replicas."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _BATCH_SIZE = 1_000
 
 
 class RedisTier(CacheTier):
-    """Implements CacheTier on one Redis, or on the Redis Cluster that it belongs to.
+    """A CacheTier backed by a standalone Redis server or a Redis Cluster.
 
-    Each call is one round trip to each server that has some of the items. All keys have a prefix.
-    ``cluster`` connects to the whole cluster; without it, the server must be standalone.
+    Each call takes one round trip per server involved. Keys are namespaced by ``prefix``.
+    ``cluster`` creates a cluster client, and is required unless the server is standalone.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class RedisTier(CacheTier):
                     pipe.execute()
 
     def clear(self) -> int:
-        """Removes all items and returns how many there were."""
+        """Deletes all cached items and returns their count."""
         with self._answers():
             names = [
                 name
@@ -74,7 +74,7 @@ class RedisTier(CacheTier):
             return len(names)
 
     def may_evict(self) -> bool:
-        """Whether the server drops keys of any kind when it is full, as a cache should."""
+        """Whether the server uses an ``allkeys-*`` eviction policy, as a cache should."""
         with self._answers():
             memory: Any = self._client.info("memory")
             return str(memory["maxmemory_policy"]).startswith("allkeys")
@@ -82,7 +82,7 @@ class RedisTier(CacheTier):
     def _read(self, server: Any, keys: list[bytes]) -> list[bytes | None]:
         if self._cluster is None:
             return list(server.mget(keys))
-        with server.pipeline(transaction=False) as pipe:  # a cluster refuses keys of several slots
+        with server.pipeline(transaction=False) as pipe:  # a cluster rejects cross-slot MGET
             for key in keys:
                 pipe.get(key)
             return list(pipe.execute())

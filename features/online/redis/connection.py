@@ -1,4 +1,4 @@
-"""The connection to Redis, and the translation of its errors."""
+"""Redis client setup and error translation."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class RedisOptions:
 
 
 def connect(options: RedisOptions) -> redis.Redis:
-    """A client that connects with its first command; threads may share it.
+    """Creates a thread-safe client that connects lazily.
 
     It reconnects once if the connection was lost. Commands that time out are not retried.
     Raises BadInput for an invalid URL.
@@ -71,9 +71,9 @@ def translate_errors(what: str) -> Iterator[None]:
 def _hint(error: Exception) -> str:
     message = str(error)
     if isinstance(error, (redis.exceptions.MovedError, redis.exceptions.ClusterCrossSlotError)):
-        return "Use a standalone Redis, not a cluster: a read is one transaction over several keys."
+        return "Use a standalone Redis, not a cluster: reads require multi-key transactions."
     if isinstance(error, redis.AuthenticationError) or message.startswith(("NOAUTH", "NOPERM")):
-        return "Set the user and password that Redis expects."
+        return "Check the Redis user and password."
     if message.startswith("OOM") or isinstance(error, redis.OutOfMemoryError):
         return "Increase maxmemory or drop old versions: Redis is full."
     if isinstance(error, redis.ReadOnlyError):

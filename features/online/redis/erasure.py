@@ -19,7 +19,7 @@ from tondo.features.system.redis_server import rewrite_files
 
 
 class Erasure:
-    """Erases entities from the pieces of all views."""
+    """Erases entities from the tails and heads stored in Redis."""
 
     def __init__(self, client: redis.Redis, versions: Versions) -> None:
         self._client = client
@@ -29,7 +29,7 @@ class Erasure:
         self._discard_script = client.register_script(DISCARD)
 
     def plan(self, entries: Entries, keys: Collection[bytes]) -> tuple[Entries, int]:
-        """A view's entries after the erasure, and the number of cells to remove."""
+        """Returns the view's post-erasure entries and the number of cells to delete."""
         if not keys:
             return entries, 0
         fields = [CELL + key for key in keys]
@@ -44,7 +44,7 @@ class Erasure:
     def apply(
         self, view: str, known: StoredVersions, after: Entries, keys: Collection[bytes]
     ) -> bool:
-        """Removes the cells, unless the view's versions have changed; returns whether it did."""
+        """Deletes the cells atomically. Returns False if the versions changed concurrently."""
         tails = [entry.tail for entry in after if entry.tail is not None]
         heads = [name for entry in after for name in entry.heads if name is not None]
         pieces = [*(tail.name for tail in tails), *heads]
@@ -63,7 +63,7 @@ class Erasure:
         )
 
     def finish(self) -> None:
-        """Removes unfinished pieces, and has Redis rewrite its files without the removed data."""
+        """Deletes unfinished pieces and rewrites the persistence files to purge erased data."""
         for kind in (TAIL, HEAD):
             prefix = self._versions.piece_key(f"{kind}:")
             for name in keys_with_prefix(self._client, prefix):
@@ -74,14 +74,14 @@ class Erasure:
 
 
 def keys_with_prefix(client: redis.Redis, prefix: bytes) -> list[bytes]:
-    """The names of all keys with a prefix, without the prefix."""
+    """Returns all keys that start with ``prefix``, with the prefix stripped."""
     pattern = re.sub(rb"([*?\[\]\\])", rb"\\\1", prefix) + b"*"
     return [bytes(key)[len(prefix) :] for key in client.scan_iter(pattern, count=1_000)]
 
 
-def _reduce_tail_size(entry: VersionEntry, cells: dict[str, int]) -> VersionEntry:
+def _reduce_tail_size(entry: VersionEntry, erased_counts: dict[str, int]) -> VersionEntry:
     tail = entry.tail
     if tail is None:
         return entry
-    smaller = TailFile(tail.name, tail.size - cells[tail.name], tail.checksum)
-    return dataclasses.replace(entry, tail=smaller)
+    new_tail = TailFile(tail.name, tail.size - erased_counts[tail.name], tail.checksum)
+    return dataclasses.replace(entry, tail=new_tail)

@@ -36,7 +36,7 @@ _INITIAL_COPY_BATCH, _MAX_COPY_BATCH = 16, 512  # cells
 
 
 class RedisHeadWriter:
-    """Writes the heads of all views. Its methods raise the errors of redis-py."""
+    """Writes head cells and positions to Redis. Errors from redis-py are not translated."""
 
     def __init__(self, client: redis.Redis, versions: Versions, portion: BatchLimits) -> None:
         self._client = client
@@ -48,7 +48,7 @@ class RedisHeadWriter:
         self._merge_script = client.register_script(MERGE)
 
     def write(self, version: Version, partition: int, cells: Iterable[Cell], head: Head) -> None:
-        """Replaces cells of a head and its position. Raises DamagedData if Redis has lost some."""
+        """Upserts head cells and sets the position. Raises DamagedData if Redis lost data."""
         batches = self._portion.of(cells)
         first = next(batches, {})
         second = next(batches, None)
@@ -92,30 +92,32 @@ class RedisHeadWriter:
         batches: Iterable[Mapping[bytes, bytes]],
         head: Head,
     ) -> None:
-        new = _new_name()
+        overlay = _new_name()
         try:
-            number = self._versions.fill(new, batches)
-            self._cover(version, partition, new, number, head)
+            cell_count = self._versions.fill(overlay, batches)
+            self._cover(version, partition, overlay, cell_count, head)
         finally:
             with contextlib.suppress(redis.RedisError):  # it expires, or the next write merges it
-                if new in pieces(self._versions.now(version.view).entries):
+                if overlay in pieces(self._versions.now(version.view).entries):
                     self._merge_overlay(version, partition)
                 else:
-                    self._client.unlink(self._versions.piece_key(new))
+                    self._client.unlink(self._versions.piece_key(overlay))
 
-    def _cover(self, version: Version, partition: int, new: str, number: int, head: Head) -> None:
-        """Lays a complete piece over a head, unless the head's offset is higher."""
+    def _cover(
+        self, version: Version, partition: int, overlay: str, cell_count: int, head: Head
+    ) -> None:
+        """Attaches a completed piece as a head's overlay, unless the head's offset is higher."""
         view = version.view
         for _ in range(MAX_ATTEMPTS):
             current, name = self._merge_overlay(version, partition)
-            layer_names = new if name is None else f"{new} {name}"
+            layer_names = overlay if name is None else f"{overlay} {name}"
             after = encode(with_head(current.entries, version, partition, layer_names))
-            base = self._versions.piece_key(name or new)
+            base = self._versions.piece_key(name or overlay)
             status = self._cover_script(
-                keys=[self._versions.key(view), base, self._versions.piece_key(new)],
-                args=[*self._script_args(current, name or new, head), after, number],
+                keys=[self._versions.key(view), base, self._versions.piece_key(overlay)],
+                args=[*self._script_args(current, name or overlay, head), after, cell_count],
             )
-            if self._is_done(view, name or new, head, status):
+            if self._is_done(view, name or overlay, head, status):
                 return
         raise contention_error(view)
 
@@ -160,13 +162,13 @@ class RedisHeadWriter:
     def _remove_overlay(self, version: Version, partition: int, name: str) -> None:
         def without_overlay(entries: Entries) -> Entries:
             is_same = entry_of(entries, version).heads[partition] == name
-            below = layers(name)[-1]
-            return with_head(entries, version, partition, below) if is_same else entries
+            base = layers(name)[-1]
+            return with_head(entries, version, partition, base) if is_same else entries
 
         self._versions.change(version.view, without_overlay)
 
     def _create(self, version: Version, partition: int) -> None:
-        """Creates a head without cells, unless there is one."""
+        """Creates an empty head if the partition does not have one."""
         name = _new_name()
         initial = seal_cell(MARK, pack_head(Head(0, None, version.cut)))
 

@@ -1,18 +1,18 @@
-"""Lua scripts, which Redis runs as atomic steps."""
+"""Lua scripts for atomic operations in Redis."""
 
 from __future__ import annotations
 
 MARK = b"p"
-"""The field that every piece has: a tail's number of cells, or a head's position."""
+"""The metadata field in every piece. It stores a tail's cell count or a head's position."""
 
 CELL = b"c"
 """The prefix of the hash fields that hold cells; the entity key follows it."""
 
 STALE = -1
-"""The result if the view's versions have changed: read them again."""
+"""Status code: the view's versions changed concurrently, so the caller must reload and retry."""
 
 LOST = -2
-"""The result if Redis lost data, by restarting empty or reverting to an older state."""
+"""Status code: Redis lost data because it restarted empty or reverted to an older state."""
 
 CHANGE = """
 -- KEYS: the view's versions, the new piece, then the pieces to remove.
@@ -28,7 +28,7 @@ redis.call('SET', KEYS[1], ARGV[2])
 for i = 3, #KEYS do redis.call('UNLINK', KEYS[i]) end
 return 1
 """
-"""Replaces a view's versions and pieces, if the versions are still as expected."""
+"""Compare-and-sets a view's versions, committing the new piece and deleting obsolete ones."""
 
 COUNT = """
 -- KEYS: a piece that is being written. ARGV: its minimum number of cells.
@@ -52,7 +52,7 @@ for i = 5, #ARGV, 1000 do
 end
 return 1
 """
-"""Writes cells and position of a head, unless the stored offset is higher."""
+"""Writes a head's cells and position, unless the stored offset is higher."""
 
 COVER = """
 -- KEYS: the view's versions, the head, the piece to lay over it; if there is no head yet, twice
@@ -69,7 +69,7 @@ redis.call('PERSIST', KEYS[3])
 redis.call('SET', KEYS[1], ARGV[5])
 return 1
 """
-"""Lays a complete piece over a head, unless the stored offset is higher."""
+"""Attaches a completed piece as a head's overlay, unless the stored offset is higher."""
 
 MERGE = """
 -- KEYS: the view's versions, the piece over a head, the head. ARGV: the expected versions, where
@@ -107,4 +107,4 @@ redis.call('SET', KEYS[2], '1')
 redis.call('UNLINK', KEYS[1])
 return 1
 """
-"""Removes an unfinished piece, and marks that an erasure still has to rewrite the files."""
+"""Deletes an unfinished piece and flags the persistence files for a rewrite."""

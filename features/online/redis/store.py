@@ -1,9 +1,9 @@
-"""An online store in Redis, shared by all nodes, with one round trip for a whole request.
+"""A Redis online store shared by all nodes. Each request takes one round trip.
 
 A piece is committed once a version references it, and is deleted atomically with that reference,
 so that no search for leftovers is needed. A read fetches the versions, the cells and the positions
 in one transaction, and uses the cells only if the versions are as expected. So versions, cells and
-positions are from the same moment.
+positions form a consistent snapshot.
 
 Redis must neither evict nor expire these keys (``maxmemory-policy noeviction``), and acknowledged
 writes must survive a crash (``appendonly yes``, ``appendfsync always``). Data that is lost
@@ -36,7 +36,7 @@ _UNPUBLISHED = EntityCells()
 
 
 class RedisStore(OnlineStore):
-    """Implements OnlineStore for all processes that share a Redis.
+    """An OnlineStore backed by a shared Redis server.
 
     Unfinished tails expire after a day; published data never does. Raises DamagedData for corrupt
     cells.
@@ -74,16 +74,17 @@ class RedisStore(OnlineStore):
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
-        """Replaces cells of a head and its position. Raises BadInput for an unknown partition.
+        """Upserts head cells and sets the head's position.
 
-        Raises DamagedData if Redis has lost what this process wrote there before.
+        Raises BadInput for an unknown partition, and DamagedData if Redis has lost an earlier write
+        from this process.
         """
         catalog.check_partition(version, partition)
         with translate_errors(f"the head of {version.view}"):
             self._heads.write(version, partition, cells, head)
 
     def publish(self, version: Version) -> None:
-        """Makes a version the current one of its view.
+        """Sets the view's current version.
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
@@ -155,7 +156,7 @@ class RedisStore(OnlineStore):
             return pipe.execute()
 
     def _is_current(self, queries: dict[str, ViewQuery], replies: list[Any]) -> bool:
-        """Whether the views' versions are the expected ones; records the new ones if not."""
+        """Checks that the queries used current versions, and updates the cache if they did not."""
         is_current = True
         for view, raw in zip(queries, replies[0], strict=True):
             if raw != queries[view].known.raw:
@@ -171,7 +172,7 @@ class RedisStore(OnlineStore):
         return [by_view[view][key] for view, key in entities]
 
     def _discard(self, name: str, version: Version) -> None:
-        """Removes a tail that is not used; if that fails, it expires."""
+        """Deletes an unreferenced tail. If that fails, its TTL eventually removes it."""
         with contextlib.suppress(redis.RedisError, DamagedData):
             if name not in versions.pieces(self._versions.now(version.view).entries):
                 self._client.unlink(self._versions.piece_key(name))
@@ -188,7 +189,7 @@ class ViewQuery:
 
     @property
     def pieces(self) -> list[str]:
-        """The hashes to read: the tail, then the pieces of the heads that exist."""
+        """The names of the Redis hashes to read: the tail, then each head's pieces."""
         names = [] if self.entry is None else catalog.piece_names(self.entry)
         return [piece for name in names for piece in versions.layers(name)]
 
@@ -234,7 +235,7 @@ class ViewQuery:
 def build_queries(
     entities: Sequence[EntityKey], cache: Mapping[str, StoredVersions], at: int
 ) -> dict[str, ViewQuery]:
-    """A query for each view, in order of appearance, based on the versions known so far."""
+    """Groups entities into one query per view, using the cached versions."""
     queries: dict[str, ViewQuery] = {}
     for view, key in entities:
         if view not in queries:

@@ -1,7 +1,7 @@
-"""The versions of all views in Redis: cached, and changed by compare-and-set.
+"""View version metadata in Redis, cached locally and updated by compare-and-set.
 
-Each view has one string with its versions, and one hash for each piece that they name: a tail, or a
-partition's head. While a large flush moves into a head, that head has two pieces.
+A view's versions are stored in one string, and each piece (a tail or a partition's head) in a hash.
+A head temporarily has a second piece, the overlay, while a large flush is merged.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tondo.features.online.sealing import damage_error, seal_cell
 from tondo.features.online.store import Cell, batch_cells
 
 MAX_ATTEMPTS = 50
-"""The maximum number of attempts when other processes keep changing the versions."""
+"""The maximum number of attempts under contention."""
 
 TAIL, HEAD = "tail", "head"
 UNFINISHED_SECONDS = 86_400
@@ -30,7 +30,7 @@ _WRITE_ATTEMPTS = 3
 
 @dataclass(frozen=True, slots=True)
 class StoredVersions:
-    """A view's versions, as stored in Redis (None if there are none) and decoded."""
+    """A view's versions in raw and decoded form. ``raw`` is None if nothing is stored."""
 
     raw: bytes | None = None
     entries: Entries = ()
@@ -38,7 +38,7 @@ class StoredVersions:
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A piece that is created together with a change of the versions."""
+    """A new tail or head to commit atomically with a version update."""
 
     kind: str
     name: str
@@ -63,7 +63,7 @@ BATCH_LIMITS = BatchLimits()
 
 
 class Versions:
-    """The versions of all views with a prefix. Its methods raise the errors of redis-py."""
+    """Reads and updates view versions under a key prefix. Redis errors are not translated."""
 
     def __init__(self, client: redis.Redis, prefix: bytes) -> None:
         self._client = client
@@ -73,21 +73,21 @@ class Versions:
         self.seen: dict[str, StoredVersions] = {}
 
     def key(self, view: str) -> bytes:
-        """The key of a view's versions."""
+        """Returns the Redis key that stores a view's versions."""
         return b"%s:versions:%s" % (self._prefix, view.encode())
 
     def piece_key(self, name: str) -> bytes:
-        """The key of a piece."""
+        """Returns the Redis key that stores a piece."""
         return b"%s:%s" % (self._prefix, name.encode())
 
     def now(self, view: str) -> StoredVersions:
-        """The current versions of a view."""
+        """Fetches a view's versions from Redis and updates the cache."""
         raw: Any = self._client.get(self.key(view))
         current = self.seen.get(view)
         return current if current is not None and current.raw == raw else self.see(view, raw)
 
     def see(self, view: str, raw: bytes | None) -> StoredVersions:
-        """Caches a view's versions as they were read."""
+        """Decodes, caches and returns a view's versions."""
         current = self.seen[view] = StoredVersions(raw, decode(raw)) if raw else StoredVersions()
         return current
 
@@ -128,14 +128,14 @@ class Versions:
     def fill(self, name: str, batches: Iterable[Mapping[bytes, bytes]]) -> int:
         """Writes a new piece and returns its number of cells.
 
-        Raises Unavailable if Redis lost some of it.
+        Raises Unavailable if Redis lost data during the write.
         """
         key = self.piece_key(name)
         with self._client.pipeline(transaction=True) as pipe:
             pipe.hset(key, MARK, b"")
             pipe.expire(key, UNFINISHED_SECONDS)
             pipe.execute()
-        # A command that is repeated adds no cells, so this is a minimum.
+        # A retried HSET may report no new fields, so this is a lower bound.
         added = sum(self._write_batch(key, batch) for batch in batches)
         count = int(self._count_script(keys=[key], args=[added]))
         if count == LOST:
@@ -159,7 +159,7 @@ def layers(name: str) -> list[str]:
 
 
 def pieces(entries: Iterable[VersionEntry]) -> set[str]:
-    """The names of all pieces that are in use."""
+    """Returns the names of all pieces that the entries reference, including overlays."""
     return {piece for name in files(entries) for piece in layers(name)}
 
 

@@ -1,4 +1,4 @@
-"""Caches between replicas and a server, each with the interface of the store behind it."""
+"""Cache, circuit breaker and deadline wrappers for online store reads."""
 
 from tondo.features.online.tiers.breaker import GuardedReads, TimelyReads
 from tondo.features.online.tiers.cached import CachedReads, CacheTier, MemoryTier, shared_life

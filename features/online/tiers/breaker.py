@@ -1,4 +1,4 @@
-"""Reads a store through a circuit breaker, and within the deadline of the request."""
+"""Applies circuit breaking and request deadlines to online store reads."""
 
 from __future__ import annotations
 
@@ -15,15 +15,16 @@ from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 Result = TypeVar("Result")
 _THREADS = 16
 _MAX_WAIT = 800 * MILLISECOND
-"""The longest wait for a store, whatever the deadline: other requests queue behind this one."""
+"""The maximum wait for a store regardless of the deadline, to limit head-of-line blocking."""
 _BATCH_SIZE = 500
 """The maximum number of entities per read; a healthy store returns them well within the timeout."""
 
 
 class GuardedReads(OnlineReads):
-    """Reads a store through a circuit breaker, in parts, so that large requests do not open it.
+    """Wraps store reads in a circuit breaker.
 
-    Raises Unavailable at once while the circuit is open.
+    Large reads are split into batches so that their size alone does not trip the breaker. Fails
+    fast with Unavailable while the circuit is open.
     """
 
     def __init__(self, store: OnlineReads, breaker: Breaker) -> None:
@@ -40,7 +41,7 @@ class GuardedReads(OnlineReads):
 
 
 class TimelyReads(OnlineReads):
-    """Reads a server within the current request's deadline, regardless of the client's timeout.
+    """Enforces the request's deadline on store reads, regardless of the client's timeout.
 
     Each batch gets at most 0.8 s, and a fifth of the remaining time is reserved for later steps.
     ``limited`` lists (timeout in µs, client) pairs for the same server, longest timeout first. The
@@ -77,7 +78,7 @@ class TimelyReads(OnlineReads):
                 future.cancel()
         raise DeadlinePassed(
             "the online store did not respond within the request's deadline",
-            "Check that it is running and that the network is fast enough.",
+            "Check the online store's health and network latency.",
         )
 
 

@@ -1,4 +1,4 @@
-"""Reads an online store through a cache that several readers share."""
+"""A shared read-through cache for online stores."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class CacheTier(Protocol):
     """A key-value cache with TTLs. It may evict items or raise Unavailable at any time."""
 
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
-        """The value of each name, in order; None if there is none."""
+        """Returns the value for each key, in order, with None for cache misses."""
         ...
 
     def put(self, items: Sequence[CacheItem]) -> None:
@@ -80,7 +80,7 @@ class MemoryTier(CacheTier):
             self.size -= len(name) + len(item[0])
 
 
-_SPREAD = 50  # lifetimes differ by up to 2 %: more costs hits, less makes too many expire together
+_SPREAD = 50  # 2 % TTL jitter: more lowers the hit rate, less causes bursts of expirations
 
 Lookups = Mapping[bytes, tuple[EntityKey, Version]]
 """Maps each cache key to its (view, entity key) and version."""
@@ -126,10 +126,10 @@ class CachedReads(OnlineReads):
         self._flights: SingleFlight[bytes, EntityCells] = SingleFlight()
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        """Returns a view's versions, refreshed once a second; uses cached versions if that fails.
+        """Returns a view's versions, refreshing them at most once per second.
 
-        That is safe for as long as caches keep cells, because the content of a version never
-        changes. Raises Unavailable if the versions are unknown, or older than that.
+        If the refresh fails, cached versions are used for up to the cache TTL, which is safe
+        because versions are immutable. Otherwise raises Unavailable.
         """
         now = self._clock.now()
         latest = self._versions.get(view)
@@ -191,7 +191,7 @@ class CachedReads(OnlineReads):
             with contextlib.suppress(Unavailable):
                 responses = self._backend.read([lookups[name][0] for name in missing], at)
                 for name, cells in zip(missing, responses, strict=True):
-                    if cells is not None and cells.origin is None:  # from no other cache
+                    if cells is not None and cells.origin is None:  # directly from the store
                         origin = self._origin("store", cells, lookups[name][0][1], at)
                         cells = dataclasses.replace(cells, origin=origin)
                     result[name] = cells
@@ -283,34 +283,33 @@ class SingleFlight(Generic[Key, Value]):
     def get(
         self, keys: Sequence[Key], fetch: Callable[[list[Key]], Mapping[Key, Value | None]]
     ) -> dict[Key, Value | None]:
-        """The value of each key, fetched here or by a thread that is already fetching it.
+        """Returns the value for each key, joining any fetch that is already in flight.
 
-        If a fetch fails, all threads that wait for it get the same error. A None is not shared,
-        because the fetching thread may only have had less time. The others then fetch the key
-        themselves, as they do after waiting for most of their time. ``fetch`` must look into the
-        cache first, so that values that have just arrived are not fetched again.
+        Errors propagate to all waiters. None results do not, because the fetching thread may have
+        had a shorter deadline. A waiter fetches the key itself if it receives None or nears its own
+        deadline. ``fetch`` must check the cache first to avoid refetching values that just arrived.
         """
-        claims, others = self._claim(keys)
+        claims, in_flight = self._claim(keys)
         values = dict(self._fetch_claimed(claims, fetch)) if claims else {}
         # Wait only after fetching: two threads may need each other's keys.
-        for key, flight in others.items():
-            values[key] = _landed(flight)
-        missed = [key for key in others if values[key] is None]
+        for key, future in in_flight.items():
+            values[key] = _landed(future)
+        missed = [key for key in in_flight if values[key] is None]
         return values | dict(fetch(missed)) if missed else values
 
     def _claim(
         self, keys: Sequence[Key]
     ) -> tuple[dict[Key, Future[Value | None]], dict[Key, Future[Value | None]]]:
         claims: dict[Key, Future[Value | None]] = {}
-        others: dict[Key, Future[Value | None]] = {}
+        in_flight: dict[Key, Future[Value | None]] = {}
         with self._lock:
             for key in dict.fromkeys(keys):
-                flight = self._in_flight.get(key)
-                if flight is None:
+                future = self._in_flight.get(key)
+                if future is None:
                     claims[key] = self._in_flight[key] = Future()
                 else:
-                    others[key] = flight
-        return claims, others
+                    in_flight[key] = future
+        return claims, in_flight
 
     def _fetch_claimed(
         self,
@@ -319,12 +318,12 @@ class SingleFlight(Generic[Key, Value]):
     ) -> Mapping[Key, Value | None]:
         try:
             values = fetch(list(claims))
-            for key, flight in claims.items():
-                flight.set_result(values[key])
+            for key, future in claims.items():
+                future.set_result(values[key])
         except BaseException as error:
-            for flight in claims.values():
-                if not flight.done():
-                    flight.set_exception(error)
+            for future in claims.values():
+                if not future.done():
+                    future.set_exception(error)
             raise
         finally:
             with self._lock:
@@ -333,11 +332,11 @@ class SingleFlight(Generic[Key, Value]):
         return values
 
 
-def _landed(flight: Future[Value | None]) -> Value | None:
+def _landed(future: Future[Value | None]) -> Value | None:
     """Waits for another thread's fetch; returns None if the deadline is about to pass."""
     deadline = current_deadline()
     timeout_s = None if deadline is NO_DEADLINE else deadline.left() * 4 // 5 / SECOND
     try:
-        return flight.result(timeout_s)
+        return future.result(timeout_s)
     except TimeoutError:
         return None
