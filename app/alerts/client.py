@@ -20,7 +20,7 @@ else:
 
 
 class AlertMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for alerts."""
+    """Alert methods shared by ``Store`` and ``Remote``."""
 
     def alerts(self) -> Listing[ListedAlert]:
         """Returns the alerts from the last 30 days, newest first."""

@@ -43,7 +43,7 @@ def list_command(output: OutputOption = Output.table) -> None:
 @app.command()
 def silence(
     resource: Annotated[str, typer.Argument(metavar="KIND/NAME", help="The resource to silence.")],
-    length: Annotated[str, typer.Option("--for", metavar="TIME", help="How long, such as 2h.")],
+    length: Annotated[str, typer.Option("--for", metavar="TIME", help="Duration, such as 2h.")],
     reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
 ) -> None:
     """Silence a resource's alerts temporarily; --for 0s removes the silence."""

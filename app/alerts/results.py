@@ -15,14 +15,14 @@ class _Alert(TypedDict):
 
 
 class AlertMessage(_Alert):
-    """An alert as a webhook receives it. A ``notice`` reports a single event."""
+    """The webhook payload for an alert. ``notice`` is true for a one-time event."""
 
     since: str
     ended: NotRequired[str]
 
 
 class ListedAlert(_Alert):
-    """An alert with the state of its delivery; ``ended`` is null while it is open."""
+    """An alert and its delivery status. ``ended`` is null until the alert is resolved."""
 
     since: str | None
     ended: str | None

@@ -25,7 +25,7 @@ else:
 
 
 class DeploymentMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for rollouts and served models."""
+    """Rollout and prediction methods shared by ``Store`` and ``Remote``."""
 
     @overload
     def rollout(
@@ -63,7 +63,7 @@ class DeploymentMethods(OperationClient):
         return as_result(self._do(operations.order_rollout, deployment=deployment, request=request))
 
     def check_rollout(self, deployment: str) -> RolloutOutcomes:
-        """Compares both versions on real outcomes, and rolls back the new one if it is worse."""
+        """Compares both versions on ground truth and rolls back the candidate if it is worse."""
         title = f"rollout {deployment}"
         return as_result(self._work(operations.check_rollout, title, deployment=deployment))
 

@@ -77,7 +77,7 @@ def order_rollout(
 def check_rollout(
     platform: Platform, deployment: str, advance: ProgressCallback
 ) -> RolloutOutcomes:
-    """Compares both versions on real outcomes, and rolls back the new one if it is worse."""
+    """Compares both versions on ground truth and rolls back the candidate if it is worse."""
     advance("compare outcomes", 0, 1)
     return check_outcomes(platform, deployment)
 

@@ -12,7 +12,7 @@ RolloutStage.__doc__ = "A shadow or canary stage; its times are null unless it i
 
 
 class RolloutCounts(TypedDict):
-    """The requests that one version received in the latest stage."""
+    """Request counts for one version during the latest stage."""
 
     requests: int
     failed: int
@@ -21,9 +21,11 @@ class RolloutCounts(TypedDict):
 
 
 class RolloutOutcomes(TypedDict):
-    """How many predictions of each version have an outcome since the stage ``began`` (UTC µs).
+    """The result of comparing a rollout's two versions on ground truth.
 
-    If not empty, ``worse`` is the reason to roll back, and ``lacks`` why nothing was compared.
+    ``new`` and ``current`` count each version's labeled predictions since ``began``, the stage's
+    start time (UTC µs). ``worse`` is the reason for a rollback, and ``lacks`` is the reason the
+    comparison was skipped. Both are empty if they do not apply.
     """
 
     began: int
@@ -34,7 +36,11 @@ class RolloutOutcomes(TypedDict):
 
 
 class RolloutStatus(TypedDict):
-    """The state of a rollout, with ``counts`` by arm; ``candidate`` is null outside its stages."""
+    """The status of a rollout.
+
+    ``counts`` is keyed by arm. ``candidate`` is null unless a shadow or canary stage is in
+    progress.
+    """
 
     deployment: str
     phase: str
@@ -48,11 +54,11 @@ class RolloutStatus(TypedDict):
 
 
 UndoneRollout = TypedDict("UndoneRollout", {"from": int, "to": int})
-UndoneRollout.__doc__ = "The version that a deployment abandons, and the one that it returns to."
+UndoneRollout.__doc__ = "The versions that a deployment reverted from and to."
 
 
 class FeatureContribution(TypedDict):
-    """How much a feature's value added to a prediction."""
+    """A feature's value and its contribution to a prediction."""
 
     feature: str
     value: Any
@@ -60,10 +66,11 @@ class FeatureContribution(TypedDict):
 
 
 class PredictionExplanation(TypedDict):
-    """A prediction broken down by feature: ``base`` and the contributions add up to ``total``.
+    """A prediction broken down into feature contributions.
 
-    They are in ``unit``, or in that of the score if it is empty. ``error`` is the largest standard
-    error of a sampled contribution, or 0 if they are exact.
+    ``base`` and the contributions sum to ``total``. All three are measured in ``unit``, or in the
+    score's unit if ``unit`` is empty. ``error`` is the largest standard error of the sampled
+    contributions, or 0 if they are exact.
     """
 
     request: str
@@ -97,7 +104,7 @@ class PredictionExample(TypedDict):
 
 
 class AttentionItem(TypedDict):
-    """A resource or part of the platform that needs attention; ``since`` is null if unknown."""
+    """A resource or platform component that needs attention. ``since`` is null if unknown."""
 
     kind: str
     name: str

@@ -17,7 +17,7 @@ else:
 
 
 class ExperimentMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for experiments."""
+    """Experiment methods shared by ``Store`` and ``Remote``."""
 
     def experiment(
         self, name: str, *, until: Moment | None = None, segment: str = ""

@@ -24,14 +24,14 @@ def report_command(
         str | None, typer.Option(metavar="TIME", help="Use only data before this time.")
     ] = None,
     segment: Annotated[
-        str, typer.Option(metavar="FIELD", help="Also compare each value of a key or field.")
+        str, typer.Option(metavar="FIELD", help="Break down results by this key or field.")
     ] = "",
     html: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Also write an HTML report with charts.")
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Show which arm is better, after checking that the assignment is sound."""
+    """Validate an experiment's traffic assignment and show which arm is better."""
     with progress(f"report {name}"):
         result = current_client().experiment(name, until=until, segment=segment)
     show_one(result, output, lambda: _format_report(result))
@@ -48,7 +48,7 @@ def decide(
     reason: Annotated[str, typer.Option(help="The reason, for the audit log.")],
     output: OutputOption = Output.table,
 ) -> None:
-    """End an experiment, and deploy the version of one of its arms."""
+    """End an experiment and deploy the chosen arm's version."""
     result = current_client().decide(name, arm, reason)
     text = (
         f"Experiment/{result['experiment']} has ended, "
@@ -62,7 +62,7 @@ def adapt(
     name: Annotated[str, typer.Argument(help="The name of a running experiment.")],
     output: OutputOption = Output.table,
 ) -> None:
-    """Shift traffic toward the better arms, as a running platform does automatically."""
+    """Shift traffic toward the better arms now, without waiting for an automatic update."""
     result = current_client().adapt(name)
     rows = [
         [arm, f"{share:.1%}", cell(result["best"].get(arm))]

@@ -30,7 +30,7 @@ class Decision(BaseModel):
 def experiment_report(
     platform: Platform, experiment: str, until: str = "", segment: str = ""
 ) -> ExperimentReport:
-    """Compares the arms of an experiment, after checking that the assignment is sound."""
+    """Validates an experiment's traffic assignment and compares its arms."""
     end = parse_time(until) if until else None
     return report(platform, experiment, no_progress, end, segment)
 
@@ -39,12 +39,12 @@ def experiment_report(
 def decide_experiment(
     platform: Platform, who: Identity, experiment: str, request: Decision
 ) -> DecidedExperiment:
-    """Ends an experiment, and deploys the version of one of its arms."""
+    """Ends an experiment and deploys the chosen arm's version."""
     with platform.catalog() as catalog:
         spec = ExperimentSpec.model_validate(catalog.get("Experiment", experiment).resource.spec)
-        deployment, served = deployment_of(spec.model, catalog.list("Deployment"))
+        deployment, deployment_spec = deployment_of(spec.model, catalog.list("Deployment"))
     require_role(who, Role.OWNER, deployment.resource.project)
-    check_alias_owner(platform, who, served)
+    check_alias_owner(platform, who, deployment_spec)
     return decide(platform, experiment, request.arm, request.reason)
 
 

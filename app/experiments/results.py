@@ -4,7 +4,7 @@ from typing_extensions import TypedDict
 
 
 class ExperimentArm(TypedDict):
-    """An arm with the versions that served it, its number of units, and its share from 0 to 1."""
+    """An arm's model versions, unit count and traffic fraction (0 to 1)."""
 
     arm: str
     versions: list[int]
@@ -21,9 +21,10 @@ class ArmVerdict(TypedDict):
 
 
 class ArmComparison(TypedDict):
-    """An arm's difference from the control in one metric, with its confidence interval.
+    """An arm's difference from the control on one metric, with a confidence interval.
 
-    ``units`` counts those of the control and of the arm. With too few, the estimates are null.
+    ``units`` contains the sample sizes of the control and the arm. The estimates are null if either
+    sample is too small.
     """
 
     metric: str
@@ -42,10 +43,11 @@ _Period = TypedDict("_Period", {"from": str, "until": str})
 
 
 class ExperimentReport(_Period, TypedDict):
-    """The comparison of an experiment's arms; it has no metrics if the assignment is broken.
+    """A comparison of an experiment's arms.
 
-    ``sampleRatio`` is the p-value of the sample ratio test, or null for a shadow. ``course`` traces
-    the first metric of each arm as time (UTC µs), difference, lower bound and upper bound.
+    ``metrics`` is empty if the traffic assignment is invalid. ``sampleRatio`` is the p-value of the
+    sample ratio mismatch test, or null for a shadow experiment. ``course`` is each arm's timeline
+    for the primary metric, as (timestamp in UTC µs, difference, lower bound, upper bound) tuples.
     """
 
     experiment: str
@@ -59,7 +61,7 @@ class ExperimentReport(_Period, TypedDict):
 
 
 class DecidedExperiment(TypedDict):
-    """An experiment that has ended, and the version that its deployment is to serve."""
+    """A finished experiment and the version chosen for deployment."""
 
     experiment: str
     arm: str
@@ -69,7 +71,11 @@ class DecidedExperiment(TypedDict):
 
 
 class AdaptedExperiment(TypedDict):
-    """Each arm's share and, given enough data, its probability of being the ``best``."""
+    """An experiment's updated traffic split.
+
+    ``best`` maps each arm to its probability of being the best. It is empty until there is enough
+    data.
+    """
 
     experiment: str
     shares: dict[str, float]

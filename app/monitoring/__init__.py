@@ -1,1 +1,1 @@
-"""Monitoring of models in use: drift, freshness, live quality, and checks of served features."""
+"""Production model monitoring: drift, freshness, live quality and feature consistency."""

@@ -19,7 +19,7 @@ else:
 
 
 class MonitoringMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for checking models in production."""
+    """Monitoring methods shared by ``Store`` and ``Remote``."""
 
     def check(self, service: str) -> ConsistencyCheck:
         """Compares served feature values with their offline recomputation."""
@@ -47,7 +47,7 @@ class MonitoringMethods(OperationClient):
         every: Length | None = None,
         within: Length = "7d",
     ) -> LiveQuality:
-        """Scores each version's logged predictions against real outcomes.
+        """Evaluates each version's logged predictions against ground truth.
 
         Args:
             family: The model family.

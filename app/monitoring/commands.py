@@ -44,7 +44,7 @@ def check(
 ) -> None:
     """Compare recent data with a model's training data.
 
-    Also shows what the monitor's rules decide.
+    Also shows whether the monitor's rules would trigger retraining.
     """
     if not acts:
         result = current_client().check_monitor(name, until)
@@ -60,7 +60,7 @@ def check(
 
 
 def _check_and_act(name: str, until: str | None) -> MonitorCheck:
-    """Checks a monitor as the platform's own jobs do."""
+    """Checks a monitor, records the result and applies its rules, like a scheduled check."""
     from tondo.app.monitoring.service.acting import check_monitor
     from tondo.app.operations.requests import parse_cutoff
 
@@ -75,20 +75,20 @@ def quality(
     family: Annotated[str, typer.Argument(help="A model family.")],
     since: Annotated[
         str | None,
-        typer.Option("--from", metavar="TIME", help="Only predictions from this time on."),
+        typer.Option("--from", metavar="TIME", help="Ignore predictions before this time."),
     ] = None,
     until: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Only predictions before this time.")
+        str | None, typer.Option(metavar="TIME", help="Use only predictions before this time.")
     ] = None,
     every: Annotated[
-        str | None, typer.Option(metavar="STEP", help="Print one line per step, such as 1d or 6h.")
+        str | None, typer.Option(metavar="STEP", help="Group by this interval, such as 1d or 6h.")
     ] = None,
     within: Annotated[
-        str, typer.Option(metavar="TIME", help="How long after a prediction its outcome counts.")
+        str, typer.Option(metavar="TIME", help="Maximum delay from prediction to outcome.")
     ] = "7d",
     output: OutputOption = Output.table,
 ) -> None:
-    """Score each version's logged predictions on real outcomes."""
+    """Evaluate each version's logged predictions against ground truth."""
     scores = current_client().quality(family, since=since, until=until, every=every, within=within)
     names = list(dict.fromkeys(name for row in scores["versions"] for name in row["metrics"]))
     columns: dict[str, Callable[[VersionQuality], object]] = {
@@ -126,7 +126,7 @@ def _format_check(data: MonitorCheck) -> str:
 
 def _format_freshness(source: SourceFreshness) -> str:
     if source["stale"]:
-        return f"{source['source']}: STALE, no event for longer than the monitor allows"
+        return f"{source['source']}: STALE, no events within the monitor's freshness limit"
     return f"{source['source']}: newest event arrived at {format_short_time(source['newest'])}"
 
 

@@ -24,7 +24,7 @@ from tondo.features.system.progress import ProgressCallback
 
 
 class Quality(BaseModel):
-    """The period of predictions to score, and the maximum delay of their outcomes."""
+    """A request to evaluate live quality: the time range, interval and maximum label delay."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -48,7 +48,7 @@ def check_monitor(
 def quality(
     platform: Platform, family: str, request: Quality, advance: ProgressCallback
 ) -> LiveQuality:
-    """Scores each version's logged predictions on real outcomes."""
+    """Evaluates each version's logged predictions against ground truth."""
     with usage():
         start, end = (parse_time(t) if t else None for t in (request.since, request.until))
         period = Period(start, end, read_duration(request.every) if request.every else 0)

@@ -1,4 +1,4 @@
-"""Routes for the results of monitors, and for logged predictions."""
+"""HTTP routes for monitor results and logged predictions."""
 
 from __future__ import annotations
 

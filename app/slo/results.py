@@ -1,4 +1,4 @@
-"""The rows of the SLO report. Shares range from 0 to 1."""
+"""Result types for the SLO report. Fractions range from 0 to 1."""
 
 from typing import Literal
 
@@ -16,9 +16,10 @@ class SloTargets(TypedDict):
 
 
 class SloPeriod(TypedDict):
-    """The requests in a period; ``failed`` includes the failures ``estimated`` for downtime.
+    """Request counts and availability for a period.
 
-    ``availability`` is null without requests, or while they are not being counted.
+    ``failed`` includes ``estimated``, the failures inferred from downtime. ``availability`` is null
+    if there were no requests or if request counts are currently unavailable.
     """
 
     requests: int

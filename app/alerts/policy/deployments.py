@@ -1,4 +1,4 @@
-"""Finds deployments that serve nothing, or whose new version failed: pure functions."""
+"""Pure functions that raise alerts for deployment outages and failed rollouts."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tondo.app.deployments.policy.state_machine import OUTAGES
 from tondo.features.durations import MINUTE
 
 SERVING_TIMEOUT = 3 * MINUTE
-"""How long a deployment may wait for its first version, or for any replica."""
+"""Grace period before alerting on a deployment with no version or no replicas."""
 RELOAD_TIMEOUT = MINUTE
-"""How long running replicas may take to load a version that was served before."""
+"""Grace period for running replicas to reload a previously served version."""
 
 
 def rollout_alerts(deployments: Iterable[StoredResource]) -> Iterator[Finding]:
-    """Yields an alert for each rejected or rolled-back version while another is serving."""
+    """Yields an alert for each failed rollout where the previous version is still serving."""
     for address, progress in _unsteady_deployments(deployments):
         if progress.serving is None or progress.target is None:
             continue
@@ -37,44 +37,44 @@ def rollout_alerts(deployments: Iterable[StoredResource]) -> Iterator[Finding]:
 
 
 def unserved_alerts(
-    deployments: Iterable[StoredResource], training: Collection[str], started: int, now: int
+    deployments: Iterable[StoredResource], training: Collection[str], started_at: int, now: int
 ) -> Iterator[Finding]:
     """Yields an alert for each deployment that is not serving requests.
 
-    ``training`` lists the families with a run in progress. The wait for a version to load is
-    measured from when the control loop ``started`` (UTC µs), because nothing loads while the
-    platform is down. The wait for a version to exist is not, or restarts could postpone the alert
-    forever.
+    ``training`` lists the model families with a run in progress, and ``started_at`` is the control
+    loop's start time (UTC µs). The grace period for loading a version resets on restart, because
+    nothing loads while the platform is down. The grace period for a missing version does not reset,
+    so restarts cannot postpone that alert forever.
     """
-    for stored in deployments:
-        if not (why := why_unserved(stored.status)):
+    for deployment in deployments:
+        if not (reason := why_unserved(deployment.status)):
             continue
-        address, progress = stored.resource.address, progress_of(stored.status)
+        address, progress = deployment.resource.address, progress_of(deployment.status)
         hint = f"Run: tondo why {address}"
         if progress.serving is not None:
-            serving = stored.status.condition("Serving")
-            waited = now - max(serving.at if serving else 0, started)
-            is_due = waited >= (SERVING_TIMEOUT if progress.outage in OUTAGES else RELOAD_TIMEOUT)
+            serving = deployment.status.condition("Serving")
+            elapsed = now - max(serving.at if serving else 0, started_at)
+            is_due = elapsed >= (SERVING_TIMEOUT if progress.outage in OUTAGES else RELOAD_TIMEOUT)
         else:
-            since, hint = progress.since or stored.created_at, progress.hint or hint
-            lacks_version = bool(stored.status.phase) and progress.target is None
-            waited = now - (since if lacks_version else max(since, started))
-            is_due = _is_refused(progress) or waited >= SERVING_TIMEOUT
-            if lacks_version and stored.resource.spec["family"] in training:
+            since, hint = progress.since or deployment.created_at, progress.hint or hint
+            lacks_version = bool(deployment.status.phase) and progress.target is None
+            elapsed = now - (since if lacks_version else max(since, started_at))
+            is_due = _is_refused(progress) or elapsed >= SERVING_TIMEOUT
+            if lacks_version and deployment.resource.spec["family"] in training:
                 hint = "A version is being trained. To see its progress: tondo runs list"
-        yield Alert(address, "unserved", why, hint) if is_due else Unknown(address)
+        yield Alert(address, "unserved", reason, hint) if is_due else Unknown(address)
 
 
 def _unsteady_deployments(
     deployments: Iterable[StoredResource],
 ) -> Iterator[tuple[str, RolloutProgress]]:
-    for stored in deployments:
-        if stored.status.phase != STEADY:
-            yield stored.resource.address, progress_of(stored.status)
+    for deployment in deployments:
+        if deployment.status.phase != STEADY:
+            yield deployment.resource.address, progress_of(deployment.status)
 
 
 def _is_refused(progress: RolloutProgress) -> bool:
-    """Returns whether the target was rejected permanently, or again after a retry."""
+    """Returns whether the target version was rejected permanently or failed a retry."""
     verdict = progress.verdict
     if verdict is None or not verdict.refused:
         return False

@@ -16,13 +16,13 @@ from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, budget_u
 from tondo.features.durations import DAY, MINUTE
 
 FAST_BURN_RATE = 14.4
-"""The burn rate that raises an alert: one hour of it uses 2% of the error budget."""
+"""The burn rate threshold for alerts, equal to 2% of the error budget per hour."""
 
 
 OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk", "service"]
-"""The kinds of alerts on parts of the platform itself."""
+"""Alert kinds for platform component outages."""
 AutomationKind = Literal["materialization", "training"]
-"""The kinds of alerts on work that a schedule or rule started."""
+"""Alert kinds for jobs triggered by a schedule or rule."""
 PAUSES: Mapping[str, int] = {
     **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),
     "budget": RECENT,
@@ -59,7 +59,7 @@ Finding = Alert | Unknown
 
 
 def drift_alerts(monitors: Iterable[StoredResource]) -> Iterator[Finding]:
-    """Alerts from each monitor's last conclusive check, and from checks that failed since."""
+    """Yields each monitor's drift alert, plus ``Unknown`` if its latest check failed."""
     for monitor in monitors:
         resource, detail = monitor.resource, monitor.status.detail
         if text := detail.get("alert"):
@@ -77,8 +77,9 @@ def budget_alerts(
 ) -> Iterator[Alert]:
     """Yields SLO alerts for the given chains, deployments and projects.
 
-    ``hour`` has the requests of the last hour by model, ``month`` those of the ``WINDOW``.
-    ``estimates`` has the failures among them that were estimated, by length of time and model.
+    ``hour`` and ``month`` map each model to its request counts for the last hour and for the SLO
+    window. ``estimates`` contains the failures estimated for downtime, keyed by window length and
+    then by model.
     """
     failing = {model for model, counts in hour.items() if counts.failed or counts.is_slow}
     failing |= {model for model, counts in month.items() if counts.failed}
@@ -100,9 +101,9 @@ def budget_alerts(
             )
             yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
         if counts.is_slow:
-            share = f"{counts.late / counts.answered:.0%} of {counts.answered:,} responses"
+            slow_responses = f"{counts.late / counts.answered:.0%} of {counts.answered:,} responses"
             latency_slo = f"the SLO of {projects[resource.project].slo.p99_ms:g} ms"
-            text = f"{share} in the last hour took longer than {latency_slo}"
+            text = f"{slow_responses} in the last hour took longer than {latency_slo}"
             yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
         total = month.get(model, Counts())
         if is_spent(total, target):

@@ -54,36 +54,38 @@ def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:
     return {name: each for each in sources if (name := each.spec["definition"].get("stream"))}
 
 
-def component_findings(stopped: ComponentProblems) -> dict[OutageKind, list[Finding]]:
+def component_findings(problems: ComponentProblems) -> dict[OutageKind, list[Finding]]:
     """Returns the findings for each platform component, by alert kind."""
     findings: dict[OutageKind, list[Finding]] = {}
-    for name, (part, kind, hint) in _HINTS.items():
-        why = getattr(stopped, name)
-        if isinstance(why, Unknown):
-            findings[kind] = [why]
+    for name, (component, kind, hint) in _HINTS.items():
+        problem = getattr(problems, name)
+        if isinstance(problem, Unknown):
+            findings[kind] = [problem]
         else:
-            findings[kind] = [Alert(part, kind, why, hint, pause=PAUSES[kind])] if why else []
+            findings[kind] = (
+                [Alert(component, kind, problem, hint, pause=PAUSES[kind])] if problem else []
+            )
     return findings
 
 
 def stream_findings(
-    stopped: ComponentProblems, sources: Mapping[str, Resource]
+    problems: ComponentProblems, sources: Mapping[str, Resource]
 ) -> Iterator[Finding]:
     """Yields an alert for each stalled stream. ``sources`` comes from ``streams_in``.
 
     Streams depend on the online store, so their state is unknown while it is down.
     """
-    if isinstance(stopped.streams, Unknown):
-        yield stopped.streams
+    if isinstance(problems.streams, Unknown):
+        yield problems.streams
         return
-    is_hidden = isinstance(stopped.store, str) and bool(stopped.store)
-    for stream, why in stopped.streams.items():
+    is_store_down = isinstance(problems.store, str) and bool(problems.store)
+    for stream, problem in problems.streams.items():
         if stream not in sources:
             continue
         address = sources[stream].address
-        if is_hidden:
+        if is_store_down:
             yield Unknown(address)
-        elif isinstance(why, Unknown):
-            yield Unknown(address, why.why)
+        elif isinstance(problem, Unknown):
+            yield Unknown(address, problem.why)
         else:
-            yield Alert(address, "stream", why, "Run: tondo status", pause=PAUSES["stream"])
+            yield Alert(address, "stream", problem, "Run: tondo status", pause=PAUSES["stream"])

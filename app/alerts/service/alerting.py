@@ -45,16 +45,16 @@ from tondo.features.system.clock import Clock
 
 Check = Callable[[], Iterable[Finding]]
 _KINDS: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
-"""The alert kinds of checks that raise several. For other checks, the kind is the check's name."""
+"""Maps a check to the alert kinds it can raise. The default kind is the check's name."""
 _DATA_TIMING = CheckTiming(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
 _log = logging.getLogger("tondo.control")
 
 
 class Alerting:
-    """Runs the checks, and records their alerts; a thread delivers them.
+    """Runs the alert checks and records their alerts for background delivery.
 
-    An alert ends only when its check finds that the cause is gone, or when its resource is deleted.
-    A check without a result leaves its alerts as they are, and raises one itself if that lasts.
+    An alert is resolved only when its check passes or its resource is deleted. An inconclusive
+    check leaves existing alerts open. A check that stays inconclusive triggers a separate alert.
     """
 
     def __init__(self, platform: Platform, catalog: Catalog) -> None:
@@ -67,7 +67,7 @@ class Alerting:
         self._book = AlertStore(platform.home.alerts)
         self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
         # These read the lake or query the replicas, which the control loop must not wait for.
-        slow: dict[str, Check] = {
+        slow_checks: dict[str, Check] = {
             "data": partial(expectation_alerts, platform),
             "skew": partial(skew_alerts, platform),
             "stale": partial(stale_alerts, platform),
@@ -75,7 +75,7 @@ class Alerting:
         }
         self._background = {
             name: BackgroundCheck(partial(_run, check), self._clock, _DATA_TIMING)
-            for name, check in slow.items()
+            for name, check in slow_checks.items()
         }
         self.delivery = Delivery(platform)
 
@@ -96,17 +96,17 @@ class Alerting:
         self._record_findings({name: _findings(check) for name, check in checks.items()})
         self._ledger.save(checked_at=now)
 
-    def record_outages(self, find: Callable[[], ComponentProblems]) -> None:
+    def record_outages(self, find_problems: Callable[[], ComponentProblems]) -> None:
         """Records which platform components are down."""
-        stopped = find()
+        problems = find_problems()
 
         def streams() -> Iterable[Finding]:
             # Reading thousands of sources every few seconds would take time from other work.
-            sources = self._catalog.resources("Source") if stopped.streams else ()
-            return stream_findings(stopped, streams_in(sources))
+            sources = self._catalog.resources("Source") if problems.streams else ()
+            return stream_findings(problems, streams_in(sources))
 
-        parts = {str(kind): findings for kind, findings in component_findings(stopped).items()}
-        self._record_findings({**parts, "stream": _findings(streams)})
+        by_kind = {str(kind): findings for kind, findings in component_findings(problems).items()}
+        self._record_findings({**by_kind, "stream": _findings(streams)})
         self._ledger.save()
 
     def note_chore(self, name: str, error: Exception | None) -> None:
@@ -133,7 +133,7 @@ class Alerting:
         return [finding for finding in result if self._exists(finding.resource)]
 
     def _record_findings(self, findings: Mapping[str, Sequence[Finding]]) -> None:
-        """Records findings, which are keyed by check name."""
+        """Opens and resolves alerts based on ``findings``, which is keyed by check name."""
         now, has_receiver = self._clock.now(), self._settings.has_receiver
         alerts, unknown = list[Alert](), dict[str, set[str]]()
         for check, results in findings.items():
@@ -208,24 +208,24 @@ def list_alerts(home: Home, clock: Clock) -> list[ListedAlert]:
 def silence_alerts(platform: Platform, resource: str, length: int, reason: str) -> str:
     """Silences a resource's alerts for ``length`` µs and returns the expiry time.
 
-    Raises NotFound if there is no such resource.
+    Raises NotFound if the resource does not exist.
     """
     if resource not in PARTS:
         kind, _, name = resource.partition("/")
         with platform.catalog() as catalog:
             resource = catalog.get(kind_of(kind), name).resource.address
     until = platform.clock.now() + length
-    end = format_time(until)
+    expiry = format_time(until)
     AlertStore(platform.home.alerts).silence(resource, Silence(until, reason, whoami()))
     kind, _, name = resource.partition("/")
-    note = {
+    audit_entry = {
         "kind": kind,
         "name": name,
         "action": "order",
-        "what": f"no alerts until {end}" if length else "alerts again",
+        "what": f"no alerts until {expiry}" if length else "alerts again",
         "actor": whoami(),
         "reason": reason,
     }
     with control(platform, "tondo alerts silence") as commands:
-        commands.ask("note", note)
-    return end
+        commands.ask("note", audit_entry)
+    return expiry

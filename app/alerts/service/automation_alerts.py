@@ -21,7 +21,7 @@ _GRACE_PERIOD = MINUTE
 
 
 class _Failure(NamedTuple):
-    """A failed training run that ``starter``, a schedule or rule, started ``at`` (UTC µs)."""
+    """A failed automatic training run, its start time (UTC µs) and its schedule or rule."""
 
     at: int
     starter: StoredResource
@@ -32,10 +32,10 @@ class _Failure(NamedTuple):
 
 def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
     """Yields an alert for each failed automatic run, until the family trains successfully."""
-    starters = {each.resource.address: each for each in catalog.list("Rule", "Schedule")}
-    if not starters:
+    triggers = {each.resource.address: each for each in catalog.list("Rule", "Schedule")}
+    if not triggers:
         return
-    failures = [*_failed_runs(catalog, starters), *_failed_starts(starters)]
+    failures = [*_failed_runs(catalog, triggers), *_failed_starts(triggers)]
     failures.sort(key=lambda failure: failure.at)
     latest = {(each.starter.resource.address, each.family): each for each in failures}
     by_resource: dict[str, list[_Failure]] = {}
@@ -43,17 +43,21 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
         family = catalog.find("ModelFamily", failure.family)
         if family is not None and not _has_recovered(catalog, failure):
             # The alert must be in the model's project, which may differ from the rule's.
-            is_same = family.resource.project == failure.starter.resource.project
-            subject = failure.starter if is_same else family
+            is_same_project = family.resource.project == failure.starter.resource.project
+            subject = failure.starter if is_same_project else family
             by_resource.setdefault(subject.resource.address, []).append(failure)
-    for schedule in starters.values():
+    for schedule in triggers.values():
         is_training = schedule.resource.kind == "Schedule" and schedule.resource.spec["family"]
         finding = _start_failure(schedule, "training", now) if is_training else None
         if finding is not None and finding.resource not in by_resource:
             yield finding
     for address, (first, *others) in by_resource.items():
-        also = sorted({each.family for each in others} - {first.family})
-        text = f"{first.text} (also failed: {', '.join(also)})" if also else first.text
+        other_families = sorted({each.family for each in others} - {first.family})
+        text = (
+            f"{first.text} (also failed: {', '.join(other_families)})"
+            if other_families
+            else first.text
+        )
         yield Alert(address, "training", text, first.hint)
 
 
@@ -62,37 +66,37 @@ def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
     for schedule in catalog.list("Schedule"):
         if not (view := schedule.resource.spec.get("view")):
             continue
-        last = schedule.status.condition("LastRunSucceeded")
-        if last is not None and not last.status:
-            text = f"the last scheduled materialization of {view} failed: {last.message}"
+        last_run = schedule.status.condition("LastRunSucceeded")
+        if last_run is not None and not last_run.status:
+            text = f"the last scheduled materialization of {view} failed: {last_run.message}"
             hint = f"Run: tondo features materialize {view}"
             yield Alert(schedule.resource.address, "materialization", text, hint)
         elif finding := _start_failure(schedule, "materialization", now):
             yield finding
 
 
-def _failed_runs(catalog: Catalog, starters: dict[str, StoredResource]) -> Iterator[_Failure]:
+def _failed_runs(catalog: Catalog, triggers: dict[str, StoredResource]) -> Iterator[_Failure]:
     for run in catalog.in_phase("Run", FAILED):
-        starter = starters.get(str(run.status.detail.get("by")))
-        if starter is not None and run.created_at >= starter.created_at:
-            family, by = run.resource.spec["model"], starter.resource.address
-            text = f"training of {family} (started by {by}) failed: {message_of(run)}"
+        trigger = triggers.get(str(run.status.detail.get("by")))
+        if trigger is not None and run.created_at >= trigger.created_at:
+            family, trigger_address = run.resource.spec["model"], trigger.resource.address
+            text = f"training of {family} (started by {trigger_address}) failed: {message_of(run)}"
             hint = f"For details: tondo runs show {run.resource.name}"
             hint += f"; to train again: tondo train {family}"
-            yield _Failure(run.created_at, starter, family, text, hint)
+            yield _Failure(run.created_at, trigger, family, text, hint)
 
 
-def _failed_starts(starters: dict[str, StoredResource]) -> Iterator[_Failure]:
+def _failed_starts(triggers: dict[str, StoredResource]) -> Iterator[_Failure]:
     """Yields a failure for each rule that could not start its training run."""
-    for address, rule in starters.items():
-        acted = rule.status.condition(ACTED)
-        if rule.resource.spec.get("then") != "retrain" or acted is None or acted.status:
+    for address, rule in triggers.items():
+        condition = rule.status.condition(ACTED)
+        if rule.resource.spec.get("then") != "retrain" or condition is None or condition.status:
             continue
-        if acted.reason in ("Refused", FAILED):
-            version, _, why = acted.message.partition(": ")
+        if condition.reason in ("Refused", FAILED):
+            version, _, reason = condition.message.partition(": ")
             family = version.rpartition(":")[0]
-            text = f"{address} could not start training {family}: {why}"
-            yield _Failure(acted.at, rule, family, text, f"Run: tondo train {family}")
+            text = f"{address} could not start training {family}: {reason}"
+            yield _Failure(condition.at, rule, family, text, f"Run: tondo train {family}")
 
 
 def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
@@ -109,18 +113,18 @@ def _start_failure(schedule: StoredResource, kind: AutomationKind, now: int) -> 
     """Returns a finding if the schedule cannot start its job."""
     if schedule.status.phase != "Refused":
         return None
-    address, refused = schedule.resource.address, schedule.status.conditions[0]
-    if now - refused.at < _GRACE_PERIOD:
+    address, condition = schedule.resource.address, schedule.status.conditions[0]
+    if now - condition.at < _GRACE_PERIOD:
         return Unknown(address)
-    text = f"the scheduled {kind} cannot start: {refused.message}"
+    text = f"the scheduled {kind} cannot start: {condition.message}"
     return Alert(address, kind, text, f"Run: tondo why {address}")
 
 
 def job_alerts(home: Home) -> Iterator[Alert]:
-    """An alert for each job whose last attempt failed."""
+    """Yields an alert for each background job whose last attempt failed."""
     for record in read_records(home):
         if record.failure:
-            work = JOB_KINDS[record.kind]
-            text = f"{work.title} failed and will be retried: {record.failure}"
-            hint = f"Run: tondo {work.command.format(record.subject)}"
-            yield Alert(work.resource.format(record.subject), "job", text, hint)
+            job_kind = JOB_KINDS[record.kind]
+            text = f"{job_kind.title} failed and will be retried: {record.failure}"
+            hint = f"Run: tondo {job_kind.command.format(record.subject)}"
+            yield Alert(job_kind.resource.format(record.subject), "job", text, hint)

@@ -16,9 +16,9 @@ from tondo.features.system.clock import Clock
 
 T = TypeVar("T")
 _MAX_THREADS = 3
-"""A thread cannot be stopped, so attempts that hang must not pile up."""
+"""Maximum threads per check. Hung threads cannot be killed and would otherwise pile up."""
 _PAUSE_FACTOR = 20
-"""The pause after an attempt as a multiple of its duration, clamped by the check's timing."""
+"""Multiplier applied to an attempt's duration to get the delay before the next attempt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,10 @@ class CheckTiming:
 
 
 class BackgroundCheck(Generic[T]):
-    """The latest result of ``check``. It is ``Unknown`` at first, after an error or a timeout."""
+    """Runs a check in a background thread and caches its latest result.
+
+    The result is ``Unknown`` until the first attempt finishes, and after an error or a timeout.
+    """
 
     def __init__(self, check: Callable[[], T], clock: Clock, timing: CheckTiming) -> None:
         self._check, self._clock, self._timing = check, clock, timing
@@ -46,8 +49,8 @@ class BackgroundCheck(Generic[T]):
         now = self._clock.now()
         with self._lock:
             if self._is_running and now - self._began >= self._timing.timeout:
-                why = f"it did not finish within {duration(self._timing.timeout)}"
-                self._record(Unknown(why=why), now)
+                reason = f"it did not finish within {duration(self._timing.timeout)}"
+                self._record(Unknown(why=reason), now)
             self._threads = [thread for thread in self._threads if thread.is_alive()]
             is_early = self._began <= now < self._due  # unless the clock was set back
             if self._is_running or is_early or len(self._threads) >= _MAX_THREADS:
@@ -61,18 +64,18 @@ class BackgroundCheck(Generic[T]):
             self._threads.append(thread)
             return thread
 
-    def _attempt(self, number: int) -> None:
+    def _attempt(self, attempt: int) -> None:
         result: T | Unknown
         try:
             result = self._check()
         except Exception as error:
             result = failure_of(error)
         with self._lock:
-            if number == self._attempts:
+            if attempt == self._attempts:
                 self._record(result, self._clock.now())
-            elif number > self._reported:  # slow, but still the latest result
+            elif attempt > self._reported:  # slow, but still the latest result
                 self.result = result
-            self._reported = max(self._reported, number)
+            self._reported = max(self._reported, attempt)
 
     def _record(self, result: T | Unknown, now: int) -> None:
         shortest, longest = self._timing.shortest, self._timing.longest
@@ -88,6 +91,6 @@ class BackgroundCheck(Generic[T]):
 def refresh(*checks: BackgroundCheck[Any], wait: int = SECOND) -> None:
     """Starts the checks that are due, and waits up to ``wait`` µs in total for them."""
     threads = [thread for check in checks if (thread := check.start())]
-    end = time.monotonic() + wait / SECOND
+    deadline = time.monotonic() + wait / SECOND
     for thread in threads:
-        thread.join(max(end - time.monotonic(), 0))
+        thread.join(max(deadline - time.monotonic(), 0))

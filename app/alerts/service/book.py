@@ -31,11 +31,11 @@ _WORD = re.compile(r"[^\W\d_]+")
 
 @dataclass(frozen=True, slots=True)
 class StoredAlert:
-    """A stored alert. Times are in UTC µs.
+    """A row of the alerts table. Timestamps are in UTC µs.
 
-    ``ended`` is None while it is open. ``due`` is when to queue it for the receivers, None if there
-    is nothing new. ``tries`` counts how often it was queued. Only earlier releases stored a
-    ``problem``, for a failed delivery.
+    ``ended`` is None until the alert is resolved. ``due`` is the time of the next notification, or
+    None if none is pending. ``tries`` is the number of notifications queued so far. ``problem`` is
+    a legacy delivery error that only earlier releases wrote.
     """
 
     id: int
@@ -93,16 +93,20 @@ class AlertStore:
             records = (each for each in _alerts(db, "ORDER BY id") if each.kind in kinds)
             last = {(each.resource, each.kind, each.version): each for each in records}
             for key, alert in current.items():
-                old = last.get(key)
-                if old is None or (old.ended is not None and old.ended + alert.pause <= now):
+                existing = last.get(key)
+                if existing is None or (
+                    existing.ended is not None and existing.ended + alert.pause <= now
+                ):
                     id = _insert(db, alert, now, ended=None, due=now if deliver else None)
                     _record_cause(db, id, alert, known=None)
                     continue
                 # It may never have been delivered: silenced while it lasted, or no webhook yet.
-                is_new = _record_cause(db, old.id, alert, known=None if old.is_missed else "")
-                due = now if deliver and (old.is_missed or is_new) else old.due
+                is_new = _record_cause(
+                    db, existing.id, alert, known=None if existing.is_missed else ""
+                )
+                due = now if deliver and (existing.is_missed or is_new) else existing.due
                 query = "UPDATE alerts SET text = ?, hint = ?, ended = NULL, due = ? WHERE id = ?"
-                db.execute(query, (alert.text, alert.hint, due, old.id))
+                db.execute(query, (alert.text, alert.hint, due, existing.id))
             silenced = _active_silences(db, now)
             for key in last.keys() - current.keys():
                 if last[key].ended is None:
@@ -126,7 +130,7 @@ class AlertStore:
                 _insert(db, alert, now, ended=now, due=due)
 
     def position(self) -> int:
-        """The id of the latest alert; 0 if there is none."""
+        """Returns the id of the latest alert, or 0 if the store is empty."""
         with transaction(self.path, _SCHEMA) as db:
             return int(db.execute("SELECT max(id) FROM alerts").fetchone()[0] or 0)
 
@@ -136,14 +140,14 @@ class AlertStore:
             return _alerts(db, "WHERE id > ? ORDER BY id LIMIT ?", id, limit)
 
     def due(self, now: int) -> list[StoredAlert]:
-        """The alerts to deliver now, oldest first."""
+        """Returns the alerts that are due for delivery, oldest first."""
         with transaction(self.path, _SCHEMA) as db:
             silenced = _active_silences(db, now)
             due = _alerts(db, "WHERE due <= ? ORDER BY id", now)
             return [alert for alert in due if alert.resource not in silenced]
 
     def mark_queued(self, alerts: Iterable[StoredAlert]) -> None:
-        """Records that these alerts are in the outbox, which delivers them."""
+        """Marks alerts as queued in the outbox."""
         with transaction(self.path, _SCHEMA) as db:
             for alert in alerts:
                 query = "UPDATE alerts SET due = NULL, tries = tries + 1, problem = '' WHERE id = ?"
@@ -163,7 +167,7 @@ class AlertStore:
             return _active_silences(db, now)
 
     def read(self, now: int) -> tuple[list[StoredAlert], dict[str, Silence]]:
-        """All alerts, latest first, and the resources that are silenced."""
+        """Returns all alerts, newest first, and the active silences by resource."""
         if not self.path.exists():
             return [], {}
         with transaction(self.path, _SCHEMA) as db:
@@ -177,10 +181,11 @@ def _alerts(db: sqlite3.Connection, clause: str, *values: int) -> list[StoredAle
 
 
 def _record_cause(db: sqlite3.Connection, id: int, alert: Alert, known: str | None) -> bool:
-    """Records an alert's cause, which is its wording without the numbers.
+    """Stores an alert's cause, a fingerprint of its text that ignores numbers.
 
-    Returns whether receivers last saw a different cause or a resolution. If nothing is stored yet,
-    ``known`` is what they are assumed to have seen: None for nothing, "" for this cause.
+    Returns whether receivers need an update because they last saw a different cause or a
+    resolution. ``known`` is the default for an alert without a stored cause: None if receivers were
+    never notified, or "" if they were notified of this cause.
     """
     cause = " ".join(sorted(set(_WORD.findall(alert.text))))
     row = db.execute("SELECT known, is_over FROM told WHERE id = ?", (id,)).fetchone()

@@ -1,4 +1,4 @@
-"""Sends an alert in the format of a webhook, Slack, PagerDuty, Alertmanager or a mail server."""
+"""Sends alerts to webhooks, Slack, PagerDuty, Alertmanager and email."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _TIMEOUT_S = 10.0
 _BAD_CONTENT = (400, 413, 422)
 """Status codes for an invalid message. Retrying it would block later messages forever."""
 _OPEN_ALERT_TTL = timedelta(days=3650)
-"""Alertmanager resolves an alert at its end time, which must not happen because Tondo is down."""
+"""A far-future expiry, so that Alertmanager does not auto-resolve alerts while Tondo is down."""
 _NOTICE_TTL = timedelta(hours=1)
-"""Alertmanager notifies nobody of an alert that has already ended."""
+"""How long a notice stays active. Alertmanager does not route alerts that have already ended."""
 
 
 class DeliveryError(Exception):
@@ -36,11 +36,11 @@ class DeliveryError(Exception):
 
 
 class Rejected(DeliveryError):
-    """A receiver will never accept this alert in full, so it is not sent again."""
+    """A permanent delivery failure, which is not retried."""
 
 
 class PartlyDelivered(DeliveryError):
-    """Some recipients have the alert, and the others may accept it later."""
+    """Delivery succeeded for some recipients and failed temporarily for others."""
 
 
 def parameters(url: SplitResult) -> Mapping[str, list[str]]:
@@ -62,14 +62,14 @@ def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> 
 
 
 def to_slack(url: SplitResult, alert: AlertMessage) -> None:
-    """Posts to an incoming webhook."""
+    """Posts the alert to a Slack incoming webhook."""
     prefix = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
     hint = f"\n{alert['hint']}" if alert["hint"] else ""
     _post(url, {"text": escape(f"{prefix} {alert['text']}{hint}", quote=False)})
 
 
 def to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
-    """Posts to the Events API, for the service in ``?routing_key=…``."""
+    """Posts the alert to the PagerDuty Events API, using the URL's ``routing_key``."""
     event = {
         "routing_key": parameters(url)["routing_key"][0],
         "event_action": "resolve" if _is_resolved(alert) else "trigger",
@@ -86,7 +86,7 @@ def to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
 
 
 def to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
-    """Posts alerts in one request."""
+    """Posts alerts to Alertmanager in a single request."""
     api = url._replace(path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts")
     _post(api, [_for_alertmanager(alert) for alert in alerts])
 
@@ -152,7 +152,7 @@ def _is_resolved(alert: AlertMessage) -> bool:
 
 
 def _post(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None) -> None:
-    """Posts JSON with the credentials in the address, through the proxy if one is set."""
+    """Posts JSON, using the URL's credentials and any configured HTTP proxy."""
     import httpx
 
     with httpx.stream(

@@ -1,4 +1,4 @@
-"""Tracks when the alert checks last ran, and which of them have no result."""
+"""Tracks when the alert checks last ran and which checks were inconclusive."""
 
 from __future__ import annotations
 
@@ -38,14 +38,15 @@ _CHECK_SUBJECTS: Mapping[str, str] = {
     "training": "automatic training runs",
     "unserved": "deployments",
 }
-"""The subject of each check. Any other name is a background task of the control loop."""
+"""Display names of the checks. Names not listed here are control loop background tasks."""
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """A period in which a check has no result for ``resource`` (all resources if empty).
+    """A period during which a check produced no result.
 
-    ``since`` is its start (UTC µs). ``lasted`` counts only the µs in which the control loop ran.
+    An empty ``resource`` means all resources. ``since`` is the start time (UTC µs), and ``lasted``
+    is the duration (µs), excluding control loop downtime.
     """
 
     check: str
@@ -82,7 +83,7 @@ class Gap:
 
 
 def read_checks(path: Path) -> tuple[int | None, list[Gap]]:
-    """Returns when the alert checks last ran (UTC µs), and their open gaps."""
+    """Returns the time of the last check run (UTC µs) and the open coverage gaps."""
     try:
         data = orjson.loads(path.read_bytes())
         return data["at"], [Gap(**each) for each in data["gaps"]]
@@ -91,7 +92,7 @@ def read_checks(path: Path) -> tuple[int | None, list[Gap]]:
 
 
 class CheckLedger:
-    """Persists the gaps of all checks so that they survive a restart."""
+    """Persists coverage gaps across restarts."""
 
     def __init__(self, path: Path, exists: Callable[[str], bool]) -> None:
         self._path, self._exists = path, exists
@@ -106,25 +107,30 @@ class CheckLedger:
         """Records the resources for which a check currently has no result."""
         elapsed = max(now - self._updated.get(check, now), 0)
         self._updated[check] = now
-        before, reasons = self._gaps.get(check, {}), {u.resource: u.why for u in unknowns if u.why}
-        # Without any result, earlier gaps are neither closed nor confirmed.
-        previous = before if "" in reasons else {}
+        old_gaps, reasons = (
+            self._gaps.get(check, {}),
+            {u.resource: u.why for u in unknowns if u.why},
+        )
+        # If the whole check failed, carry the per-resource gaps over unchanged.
+        carried_over = old_gaps if "" in reasons else {}
         gaps = {
-            address: gap for address, gap in previous.items() if address and self._exists(address)
+            address: gap
+            for address, gap in carried_over.items()
+            if address and self._exists(address)
         }
-        for address, why in reasons.items():
-            old = before.get(address)
-            if old is None or (old.why == NOT_YET != why and not old.is_overdue):
-                gaps[address] = Gap(check, address, why, now)
-            elif why == NOT_YET != old.why:
-                gaps[address] = old
+        for address, reason in reasons.items():
+            old_gap = old_gaps.get(address)
+            if old_gap is None or (old_gap.why == NOT_YET != reason and not old_gap.is_overdue):
+                gaps[address] = Gap(check, address, reason, now)
+            elif reason == NOT_YET != old_gap.why:
+                gaps[address] = old_gap
             else:
-                gaps[address] = replace(old, why=why, lasted=old.lasted + elapsed)
-        self._is_changed |= gaps.keys() != before.keys()
+                gaps[address] = replace(old_gap, why=reason, lasted=old_gap.lasted + elapsed)
+        self._is_changed |= gaps.keys() != old_gaps.keys()
         self._gaps[check] = gaps
 
     def alerts(self) -> Iterator[Alert]:
-        """One alert for each resource whose checks keep failing."""
+        """Yields an alert for each resource whose checks keep failing."""
         overdue: dict[str, list[Gap]] = {}
         for gap in self._all():
             if gap.is_overdue:

@@ -1,4 +1,4 @@
-"""Finds sources whose events are overdue, and served features that are wrong."""
+"""Alerts for stale sources and training-serving skew."""
 
 from __future__ import annotations
 
@@ -22,31 +22,35 @@ _DEFAULT_FRESHNESS = Slo().freshness
 
 
 def skew_alerts(platform: Platform) -> Iterator[Finding]:
-    """An alert for each service whose served features differed from recomputed ones."""
+    """Yields an alert for each feature service whose served and recomputed values differ."""
     with platform.catalog() as catalog:
         services = catalog.resources("FeatureService")
         families = services_of(catalog.resources("ModelFamily"))
-        deployed = {families.get(each.spec["family"]) for each in catalog.resources("Deployment")}
+        deployed_services = {
+            families.get(each.spec["family"]) for each in catalog.resources("Deployment")
+        }
     for service in services:
         try:
-            last = latest_check(platform.home, service.name)
+            result = latest_check(platform.home, service.name)
             failures = (
-                failed_attempts(platform.home, service.name) if service.name in deployed else 0
+                failed_attempts(platform.home, service.name)
+                if service.name in deployed_services
+                else 0
             )
         except Exception as error:
             yield failure_of(error, service.address)
             continue
         if failures > 1:  # one may have been interrupted by a restart
             yield Unknown(service.address, "the daily check keeps exiting without a result")
-        if last is not None and last["mismatches"]:
-            text = f"{last['mismatches']:,} of {last['values']:,} served features were wrong"
+        if result is not None and result["mismatches"]:
+            text = f"{result['mismatches']:,} of {result['values']:,} served features were wrong"
             yield Alert(service.address, "skew", text, f"Run: tondo features check {service.name}")
-        elif last is not None and not last["values"]:
+        elif result is not None and not result["values"]:
             yield Unknown(service.address)
 
 
 def stale_alerts(platform: Platform) -> Iterator[Finding]:
-    """An alert for each source that a deployed model reads, and whose events are overdue.
+    """Yields an alert for each stale source that a deployed model depends on.
 
     Batch sources are checked only if the project sets a freshness SLO.
     """
@@ -57,21 +61,21 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
         owners = {each.name: each.project for each in catalog.resources("Source")}
     lake, now = platform.lake(), platform.clock.now()
     tables = frozenset(lake.tables())
-    for source, allowed, project in sources:
+    for source, max_age, project in sources:
         address, has_table = (
             f"Source/{source.name}",
             source.at is not None or source.table in tables,
         )
         try:
-            if has_table and not freshness_of(lake, [source], now, allowed)[0].stale:
+            if has_table and not freshness_of(lake, [source], now, max_age)[0].stale:
                 continue
         except Exception as error:
             yield failure_of(error, address)
             continue
         # The owner of a shared source may have no access to the project that reads it.
         is_same_project = project == owners.get(source.name)
-        reader = project if is_same_project else "a project that reads it"
-        text = f"no events for more than {duration(allowed)} (freshness SLO of {reader})"
+        consumer = project if is_same_project else "a project that reads it"
+        text = f"no events for more than {duration(max_age)} (freshness SLO of {consumer})"
         command = f"slo {project}".strip() if is_same_project else f"describe {address}"
         yield Alert(address, "stale", text, f"Run: tondo {command}")
 
@@ -82,16 +86,16 @@ def _freshness_slos(platform: Platform) -> list[tuple[Source, int, str]]:
         resources = catalog.resources("Deployment", "Project")
         services = services_of(catalog.resources("ModelFamily"))
     projects = projects_in(resources)
-    readers = {
+    consumers = {
         (projects[each.project].slo.freshness, each.project, services.get(each.spec["family"], ""))
         for each in served_models(resources).values()
     }
-    if not readers:
+    if not consumers:
         return []
     library, strictest = platform.library(), dict[str, tuple[Source, int, str]]()
-    for allowed, project, service in sorted(readers):
+    for max_age, project, service in sorted(consumers):
         with suppress(DefinitionError, NotFound):  # it cannot be planned yet, so nothing reads it
             for source in (view.view.source for view in resolve(library, service).views):
-                if source.stream or allowed != _DEFAULT_FRESHNESS:
-                    strictest.setdefault(source.name, (source, allowed, project))
+                if source.stream or max_age != _DEFAULT_FRESHNESS:
+                    strictest.setdefault(source.name, (source, max_age, project))
     return list(strictest.values())

@@ -1,4 +1,4 @@
-"""Delivers the recorded alerts to every receiver, each at its own pace."""
+"""Delivers recorded alerts to each receiver independently."""
 
 from __future__ import annotations
 
@@ -30,7 +30,11 @@ from tondo.features.system.clock import Clock
 _log = logging.getLogger("tondo.control")
 _REPEAT_EVERY = MINUTE
 _PARTIAL_RETRIES = 5
-"""Five minutes, enough for greylisting. Meanwhile the other recipients get no later message."""
+"""Maximum retries after a partial email delivery.
+
+The retries span about five minutes, which is enough for greylisting. Later messages to the other
+recipients are blocked during that time.
+"""
 
 
 class Delivery:
@@ -50,13 +54,13 @@ class Delivery:
         """Queues the changed alerts, and starts sending to each idle receiver."""
         now, receivers = self._clock.now(), read_receivers(self._settings)
         self._update_receivers({receiver.key for receiver in receivers}, now)
-        if changed := self._book.due(now):
-            self._outbox.add(map(alert_data, changed), now)
-            self._book.mark_queued(changed)
-        waiting = {message.receiver for message in self._outbox.due(now)}
+        if due_alerts := self._book.due(now):
+            self._outbox.add(map(alert_data, due_alerts), now)
+            self._book.mark_queued(due_alerts)
+        pending_keys = {message.receiver for message in self._outbox.due(now)}
         for receiver in receivers:
             thread = self._threads.get(receiver.key)
-            has_work = receiver.key in waiting or self._needs_repeat(receiver)
+            has_work = receiver.key in pending_keys or self._needs_repeat(receiver)
             if has_work and (thread is None or not thread.is_alive()):
                 thread = Thread(target=self._send_pending, args=[receiver], name="tondo:alerts")
                 thread.daemon = True
@@ -67,18 +71,18 @@ class Delivery:
             self._outbox.keep_only({_public_id(alert) for alert in self._book.read(now)[0]})
 
     def wait(self) -> None:
-        """Waits for the deliveries that have been started."""
+        """Waits for in-flight deliveries to finish."""
         for thread in self._threads.values():
             thread.join()
 
     def _update_receivers(self, keys: set[str], now: int) -> None:
-        """Tells new receivers about the alerts that are open already."""
+        """Syncs the outbox's receiver list and queues open alerts for new receivers."""
         if keys != self._keys:
-            # While the file cannot be read, its receivers' messages must pile up, not vanish.
+            # If the receivers file is unreadable, keep queuing for the previous receivers.
             self._outbox.set_receivers(keys, keep_others=UNREADABLE in keys)
             alerts, _ = self._book.read(now)
-            announced = [alert for alert in alerts if alert.ended is None and alert.is_delivered]
-            self._outbox.add(map(alert_data, reversed(announced)), now, only_new=True)
+            open_alerts = [alert for alert in alerts if alert.ended is None and alert.is_delivered]
+            self._outbox.add(map(alert_data, reversed(open_alerts)), now, only_new=True)
             self._keys = keys
 
     def _send_pending(self, receiver: Receiver) -> None:
@@ -118,19 +122,19 @@ class Delivery:
         return receiver.repeat is not None and self._clock.now() >= due
 
     def _repeat(self, receiver: Receiver) -> None:
-        """Sends the open alerts again, since Alertmanager loses them when it restarts."""
+        """Resends open alerts, because Alertmanager does not persist them across restarts."""
         assert receiver.repeat is not None
         now = self._clock.now()
         self._next_repeat[receiver.key] = now + _REPEAT_EVERY
         alerts, silenced = self._book.read(now)
-        current = [
+        open_alerts = [
             alert_data(alert)
             for alert in alerts
             if alert.ended is None and alert.is_delivered and alert.resource not in silenced
         ]
         try:
-            if current:
-                receiver.repeat(current)
+            if open_alerts:
+                receiver.repeat(open_alerts)
         except Exception as error:
             _log.warning("open alerts could not be resent: %s", describe_failure(receiver, error))
 
@@ -180,8 +184,8 @@ def _state(alert: StoredAlert, undelivered: Sequence[Message], silence: Silence 
             return f"rejected: {problems}"
         return "delivered" if alert.is_delivered else "not delivered"
     if silence is not None:
-        why = f": {silence.reason}" if silence.reason else ""
-        return f"silenced by {silence.actor} until {format_time(silence.until)}{why}"
+        reason_suffix = f": {silence.reason}" if silence.reason else ""
+        return f"silenced by {silence.actor} until {format_time(silence.until)}{reason_suffix}"
     return f"will retry: {problems}" if problems else "waiting"
 
 
@@ -192,7 +196,7 @@ def send_test(clock: Clock, settings: Settings) -> None:
         hint = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
         raise Conflict("no alert receiver is configured", hint)
     now = clock.now()
-    test: AlertMessage = {
+    test_alert: AlertMessage = {
         "id": f"0-{now}",
         "resource": "Project/test",
         "kind": "test",
@@ -200,9 +204,9 @@ def send_test(clock: Clock, settings: Settings) -> None:
         "hint": "",
         "since": format_time(now),
     }
-    ended: AlertMessage = {**test, "ended": format_time(now)}
+    resolution: AlertMessage = {**test_alert, "ended": format_time(now)}
     # Resolve even after a failure: some recipients may have the alert, or the reply was lost.
-    results = [(try_send(each, test), try_send(each, ended)) for each in receivers]
+    results = [(try_send(each, test_alert), try_send(each, resolution)) for each in receivers]
     if problems := [first or second for first, second in results if first or second]:
         raise Unavailable(
             f"test alert not accepted by {'; '.join(problems)}", "Check the alert settings."

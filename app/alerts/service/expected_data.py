@@ -1,4 +1,4 @@
-"""Checks source expectations by comparing table sizes with those of a day ago."""
+"""Checks source expectations using the last 24 hours of table snapshots."""
 
 from __future__ import annotations
 
@@ -19,11 +19,13 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
     sources = [(each, each.definition) for each in resources]
-    expecting = [(r, s) for r, s in sources if isinstance(s, Source) and s.expect is not None]
-    if not expecting:
+    monitored_sources = [
+        (r, s) for r, s in sources if isinstance(s, Source) and s.expect is not None
+    ]
+    if not monitored_sources:
         return
     lake, now = platform.lake(), platform.clock.now()
-    for resource, source in expecting:
+    for resource, source in monitored_sources:
         try:
             problems = [*_problems(lake, source, now)]
         except Exception as error:
@@ -52,9 +54,9 @@ def _problems(lake: Lake, source: Source, now: int) -> Iterator[str]:
         low, high = expect.daily
         if not low <= new_rows <= high:
             yield f"{new_rows:,} rows arrived in the last day, expected {low:,} to {high:,}"
-    last = _last_arrival(snapshots)
-    if expect.fresh is not None and now - last > expect.fresh:
-        yield f"no row has arrived for more than {duration(expect.fresh)}"
+    last_arrival = _last_arrival(snapshots)
+    if expect.fresh is not None and now - last_arrival > expect.fresh:
+        yield f"no rows have arrived for more than {duration(expect.fresh)}"
 
 
 def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
@@ -63,8 +65,10 @@ def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
 
 def _count_new_rows(snapshots: Sequence[Snapshot], now: int) -> int:
     """Returns the number of rows that arrived in the last day."""
-    before = [snapshot.rows for snapshot in snapshots if snapshot.at <= now - DAY]
-    return max(0, snapshots[-1].rows - (before[-1] if before else 0)) if snapshots else 0
+    older_counts = [snapshot.rows for snapshot in snapshots if snapshot.at <= now - DAY]
+    return (
+        max(0, snapshots[-1].rows - (older_counts[-1] if older_counts else 0)) if snapshots else 0
+    )
 
 
 def _last_arrival(snapshots: Sequence[Snapshot]) -> int:

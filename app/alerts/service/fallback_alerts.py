@@ -14,7 +14,7 @@ from tondo.app.installation.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse
 
 _MIN_REQUESTS = 10
-"""A model is evaluated each time it has received at least this many requests."""
+"""The minimum number of new requests needed to evaluate a model's fallback rate."""
 _MAX_FALLBACK_RATE = 0.1
 _TIMEOUT_S = 10.0
 _log = logging.getLogger("tondo.control")
@@ -22,9 +22,10 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(slots=True)
 class _ResponseCounts:
-    """A model's response counts since its last evaluation, and the problem found then.
+    """A model's response counts since its fallback rate was last evaluated.
 
-    ``problem`` is empty if there was none, and None before the first evaluation.
+    ``problem`` is the result of that evaluation: the alert text, "" if the rate was acceptable, or
+    None if no evaluation has run yet.
     """
 
     total: int = 0
@@ -74,7 +75,7 @@ class FallbackCheck:
 
 
 def take_counts(platform: Platform) -> list[FallbackUse]:
-    """Returns and resets each replica's counts. The list is empty if they cannot be reached."""
+    """Returns and resets each replica's fallback counters, or returns [] if Serve is down."""
     if platform.cluster() is None:
         return []
     from tondo.serving.on_ray import take_fallback_counts

@@ -26,9 +26,9 @@ from tondo.serving.on_ray import unhealthy
 _WORKER_TIMEOUT = 5 * SECOND
 """A stream worker that has not responded for this long is considered down."""
 _WORKER_STARTUP = MINUTE
-"""How long a new worker may take to respond for the first time."""
+"""Startup grace period for a new stream worker."""
 _PROXY_STARTUP = 3 * MINUTE
-"""How long the HTTP port may stay closed after the platform starts."""
+"""Startup grace period for the HTTP proxy."""
 _PROXY_TIMEOUT_S, _HEALTH = 5.0, "/-/healthz"
 _TIMING = CheckTiming(shortest=0, longest=0, timeout=MINUTE)
 
@@ -46,7 +46,7 @@ class Outages:
         self._responsive: set[str] = set()
         self._silent_since: dict[str, int] = {}
         self._workers: tuple[str, list[str]] | None = None
-        parts: Mapping[str, Callable[[], Any]] = {
+        checks: Mapping[str, Callable[[], Any]] = {
             "store": self._store,
             "predictors": unhealthy,
             "streams": self._streams,
@@ -56,11 +56,11 @@ class Outages:
             "services": ServiceCheck(platform),
         }
         self._checks = {
-            name: BackgroundCheck(check, platform.clock, _TIMING) for name, check in parts.items()
+            name: BackgroundCheck(check, platform.clock, _TIMING) for name, check in checks.items()
         }
 
     def __call__(self) -> ComponentProblems:
-        """The latest result of each check."""
+        """Starts any checks that are due and returns the latest results."""
         refresh(*self._checks.values())
         results: dict[str, Any] = {name: check.result for name, check in self._checks.items()}
         return ComponentProblems(**results)
@@ -133,12 +133,12 @@ class Outages:
                 streams[name.split(":")[2]] = Unknown(why=NOT_YET)
             else:
                 problems[name] = "is not responding" if name in running else "is not running"
-        for name, why in sorted(problems.items()):
-            streams[name.split(":")[2]] = f"{name}: {why.splitlines()[0]}"
+        for name, reason in sorted(problems.items()):
+            streams[name.split(":")[2]] = f"{name}: {reason.splitlines()[0]}"
         return streams
 
     def _desired_workers(self) -> list[str]:
-        """The names of all stream workers that should run, read again only after a change."""
+        """Returns the expected stream worker names, cached per catalog revision."""
         with self.platform.catalog() as catalog:
             revision = catalog.revision()
             if self._workers is None or self._workers[0] != revision:

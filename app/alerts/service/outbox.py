@@ -30,8 +30,8 @@ _COLUMNS = "id, receiver, data, due, tries, problem"
 class Message:
     """An alert update addressed to one receiver.
 
-    ``due`` is the time of the next attempt in UTC µs, or None if there will be none. ``problem`` is
-    why the last attempt failed.
+    ``due`` is the time of the next delivery attempt (UTC µs), or None if no attempt is scheduled.
+    ``problem`` is the error from the last attempt.
     """
 
     id: int
@@ -57,9 +57,9 @@ class Outbox:
             db.execute("DELETE FROM messages WHERE receiver NOT IN (SELECT key FROM receivers)")
 
     def add(self, alerts: Iterable[AlertMessage], now: int, *, only_new: bool = False) -> None:
-        """Queues the state of alerts for each receiver whose last message says something else.
+        """Queues alerts for every receiver, skipping duplicates of the previous update.
 
-        With ``only_new``, just for receivers that have never heard of the alert.
+        If ``only_new`` is true, skips receivers that already have any message for the alert.
         """
         with transaction(self.path, _SCHEMA) as db:
             receivers = [key for (key,) in db.execute("SELECT key FROM receivers")]
@@ -70,14 +70,14 @@ class Outbox:
                     if last and (only_new or last[0].data == alert):
                         continue
                     if not last and "ended" in alert and not alert.get("notice"):
-                        # On-call tools ignore the end of an alert that they do not know.
+                        # On-call tools ignore a resolution unless they saw the alert fire.
                         opening = alert.copy()
                         del opening["ended"]
                         _insert(db, receiver, opening, now)
                     _insert(db, receiver, alert, now)
 
     def due(self, now: int) -> list[Message]:
-        """The messages to send now, oldest first. Those about one resource stay in order."""
+        """Returns the messages that are due, oldest first, preserving per-resource order."""
         condition = """due <= ? AND NOT EXISTS (
             SELECT 1 FROM messages AS earlier WHERE earlier.due IS NOT NULL
             AND (earlier.receiver, earlier.resource) = (messages.receiver, messages.resource)
@@ -86,12 +86,12 @@ class Outbox:
             return _select(db, condition, now)
 
     def record(self, message: Message, problem: str, now: int, *, retry: bool) -> None:
-        """Records an attempt. Each retry waits twice as long as the one before."""
-        wait = backoff(message.tries, _FIRST_RETRY, _MAX_BACKOFF)
+        """Records a delivery attempt and schedules any retry with exponential backoff."""
+        delay = backoff(message.tries, _FIRST_RETRY, _MAX_BACKOFF)
         with transaction(self.path, _SCHEMA) as db:
             db.execute(
                 "UPDATE messages SET due = ?, tries = tries + 1, problem = ? WHERE id = ?",
-                (now + wait if retry else None, problem, message.id),
+                (now + delay if retry else None, problem, message.id),
             )
 
     def undelivered(self) -> list[Message]:

@@ -1,4 +1,4 @@
-"""Finds the project of an alert whose resource was deleted, from the catalog's history."""
+"""Uses the catalog's history to find which project owned a deleted resource's alert."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
-    """The projects that a listed alert is about, or none if it belongs to the current resource.
+    """Returns the projects that owned an alert's deleted resource, or [] if it was not deleted.
 
-    There are several if another project reused the name before the alert ended. Its text may then
-    be about either, so a reader needs access to all.
+    Returns several projects if another project reused the name while the alert was open. The alert
+    text could refer to any of them, so viewing it requires access to all of them.
     """
     kind, _, name = alert["resource"].partition("/")
     if alert["ended"] is None and catalog.find(kind, name) is not None:
         return []
-    assert alert["since"] is not None, "a recorded alert has a start"
+    assert alert["since"] is not None, "a recorded alert must have a start time"
     events = catalog.events(kind, name, since=_microseconds(alert["since"]))
     changes = [e for e in dropwhile(lambda e: e.action != DELETE, events) if e.action in CHANGES]
     if alert["ended"] is not None:

@@ -17,8 +17,8 @@ from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import AlertSettings
 
 UNREADABLE = "unreadable"
-"""The key of the receiver that stands in for a file that cannot be read."""
-_HINT = "Write one address per line, for example slack+https://hooks.slack.com/services/…"
+"""The key of the placeholder receiver used when the receivers file is unreadable."""
+_HINT = "List one URL per line, for example slack+https://hooks.slack.com/services/…"
 _CHANNELS: Mapping[str, Callable[[SplitResult, AlertMessage], None]] = {
     "": channels.to_webhook,
     "alertmanager": channels.to_alertmanager,
@@ -32,10 +32,11 @@ _REQUIRED = {"mail": ("from", "to"), "pagerduty": ("routing_key",)}
 
 @dataclass(frozen=True, slots=True)
 class Receiver:
-    """A destination for alerts. ``key`` identifies it and ``name`` is shown; neither has a secret.
+    """A destination for alerts.
 
-    ``repeat`` sends all open alerts, if the receiver forgets them otherwise. ``error`` says what is
-    wrong with its address.
+    ``key`` is a stable identifier and ``name`` is the display name. Neither contains secrets.
+    ``repeat`` resends open alerts to receivers that do not persist them. ``error`` is set if the
+    URL is invalid.
     """
 
     key: str
@@ -57,7 +58,7 @@ def read_receivers(settings: AlertSettings) -> list[Receiver]:
 
 
 def receivers_of(settings: AlertSettings) -> list[Receiver]:
-    """All receivers. Raises SettingsError if an address is not valid."""
+    """Returns all receivers. Raises SettingsError if any URL is invalid."""
     receivers = read_receivers(settings)
     if errors := [receiver.error for receiver in receivers if receiver.error]:
         raise SettingsError("; ".join(errors), _HINT)
@@ -65,7 +66,7 @@ def receivers_of(settings: AlertSettings) -> list[Receiver]:
 
 
 def try_send(receiver: Receiver, alert: AlertMessage) -> str:
-    """Sends an alert, and returns what went wrong, or an empty string."""
+    """Sends an alert. Returns the error message, or "" on success."""
     try:
         receiver.send(alert)
     except Exception as error:
@@ -82,8 +83,8 @@ def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
     try:
         lines = file.read_text(encoding="utf-8-sig").splitlines()
     except (OSError, UnicodeError) as error:
-        why = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
-        return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {why}")]
+        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
+        return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {reason}")]
     by_line = {
         number: _receiver(address, f"{file}, line {number}", settings)
         for number, line in enumerate(lines, 1)
@@ -103,8 +104,8 @@ def _receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
     except ValueError:
         return _invalid_receiver(key, f"{origin} is not a valid alert receiver URL")
     if missing := [n for n in _REQUIRED.get(kind, ()) if n not in channels.parameters(url)]:
-        needed = "&".join(f"{name}=…" for name in missing)
-        return _invalid_receiver(key, f"{origin} needs {needed} in its query string")
+        missing_params = "&".join(f"{name}=…" for name in missing)
+        return _invalid_receiver(key, f"{origin} needs {missing_params} in its query string")
     name = f"{kind or url.scheme} {url.hostname}"
     if not kind:
         secret_file = settings.webhook_secret_file

@@ -1,4 +1,4 @@
-"""Checks that the optional services that were started are running."""
+"""Health check for the optional services: the gateway and the MLflow server."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from tondo.app.installation.services import Service, running_services, started_s
 from tondo.features.durations import MINUTE
 
 _GRACE = 2 * MINUTE
-"""``tondo up`` starts the services last, and Serve needs a while to replace a replica."""
+"""Grace period that allows for platform startup and for Serve to replace a replica."""
 
 
 class ServiceCheck:
-    """Says which services are down, or returns an empty string if all are running."""
+    """Detects optional services that were started but are no longer running."""
 
     def __init__(
         self, platform: Platform, running: Callable[[], Collection[Service]] = running_services

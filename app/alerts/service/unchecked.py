@@ -22,7 +22,7 @@ _GENERIC_MESSAGES = {
     PREDICTORS: "a replica has exited or is not responding",
     SERVICES: "the GenAI Gateway or the MLflow server is down",
 }
-"""Generic messages for platform-wide problems, whose details may mention other projects."""
+"""Redacted texts for platform-wide alerts. The originals may mention other projects."""
 _STATUS = "Run: tondo status"
 
 
@@ -39,21 +39,21 @@ class CoverageGap:
 
 def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     """Returns the gaps in alert coverage, except those that have already raised an alert."""
-    at, gaps = read_checks(platform.home.alert_checks)
+    checked_at, gaps = read_checks(platform.home.alert_checks)
     if platform.cluster() is None:
         return [CoverageGap(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
-    if at is None or platform.clock.now() - at > MAX_CHECK_AGE:
-        when = "yet" if at is None else f"since {format_time(at)}"
+    if checked_at is None or platform.clock.now() - checked_at > MAX_CHECK_AGE:
+        when = "yet" if checked_at is None else f"since {format_time(checked_at)}"
         text = f"the control plane has not checked for alerts {when}"
-        return [CoverageGap(CHECKS, text, _STATUS, at, is_public=True)]
+        return [CoverageGap(CHECKS, text, _STATUS, checked_at, is_public=True)]
     return [CoverageGap(g.subject, g.text, g.hint, g.since) for g in gaps if not g.is_overdue]
 
 
-def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[ListedAlert]:
+def unchecked_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[ListedAlert]:
     """Returns coverage gaps as alert list rows, one per resource. They are never delivered."""
     rows: dict[str, ListedAlert] = {}
     for gap in coverage_gaps(platform):
-        is_visible = gap.is_public or may_see(gap.resource)
+        is_visible = gap.is_public or can_view(gap.resource)
         if not is_visible and gap.resource != CHECKS:
             continue
         if gap.resource in rows:
@@ -72,7 +72,9 @@ def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[L
     return list(rows.values())
 
 
-def outage_rows(alerts: Iterable[ListedAlert], may_see: Callable[[str], bool]) -> list[ListedAlert]:
+def outage_rows(
+    alerts: Iterable[ListedAlert], can_view: Callable[[str], bool]
+) -> list[ListedAlert]:
     """Returns generic versions of the open platform alerts that the caller cannot view."""
     return [
         {
@@ -84,5 +86,5 @@ def outage_rows(alerts: Iterable[ListedAlert], may_see: Callable[[str], bool]) -
         for row in alerts
         if row["ended"] is None
         and row["resource"] in _GENERIC_MESSAGES
-        and not may_see(row["resource"])
+        and not can_view(row["resource"])
     ]

@@ -1,4 +1,4 @@
-"""Selects the alerts of a caller's projects."""
+"""Filters alerts by the caller's project permissions."""
 
 from __future__ import annotations
 
@@ -14,20 +14,23 @@ from tondo.app.operations.project_lookup import subject_project_lookup
 
 def visible_alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
     """Returns the alerts that a caller can view, preceded by any gaps in alert coverage."""
-    home, recorded = subject_project_lookup(platform), list_alerts(platform.home, platform.clock)
+    project_of, alerts = (
+        subject_project_lookup(platform),
+        list_alerts(platform.home, platform.clock),
+    )
 
-    def may_see(address: str) -> bool:
-        return who.may(Role.VIEWER, home(address))
+    def can_view(address: str) -> bool:
+        return who.may(Role.VIEWER, project_of(address))
 
     with platform.catalog() as catalog:
-        former = {row["id"]: former_projects(catalog, row) for row in recorded}
+        former_owners = {row["id"]: former_projects(catalog, row) for row in alerts}
 
     def projects(row: ListedAlert) -> list[str]:
-        return former.get(row["id"]) or [home(row["resource"])]
+        return former_owners.get(row["id"]) or [project_of(row["resource"])]
 
     rows = [
-        *unchecked_rows(platform, may_see),
-        *outage_rows(recorded, may_see),
-        *(row for row in recorded if all(who.may(Role.VIEWER, p) for p in projects(row))),
+        *unchecked_rows(platform, can_view),
+        *outage_rows(alerts, can_view),
+        *(row for row in alerts if all(who.may(Role.VIEWER, p) for p in projects(row))),
     ]
     return [{**row, "hint": hint_for(who, row["hint"], projects(row)[0])} for row in rows]

@@ -1,4 +1,4 @@
-"""``tondo predict``."""
+"""The ``tondo predict`` and ``tondo explain`` commands."""
 
 from __future__ import annotations
 
@@ -41,15 +41,15 @@ def predict(
     """Send one request to the prediction service."""
     if example == bool(body):
         raise Usage("expected exactly one request", "Pass either --example or --json.")
-    installation = current_client()
+    client = current_client()
     if example:
-        sample = installation.example(model)
+        sample = client.example(model)
         for line in (sample["predict"], *sample.get("remarks", ())):
             note(line)
         request = sample["request"]
     else:
         request = _parse_json(body)
-    response = installation.predict_raw(model, request, explain=explain)
+    response = client.predict_raw(model, request, explain=explain)
     show_one(response, output, lambda: as_json(response))
 
 

@@ -30,7 +30,7 @@ _Action = Literal["pause", "resume", "promote", "abort"]
 
 @app.command()
 def status(name: Name, output: OutputOption = Output.table) -> None:
-    """Show the stages of a rollout and the results of the latest one."""
+    """Show a rollout's stages and the latest stage's results."""
     data = current_client().rollout(name)
     show_one(data, output, lambda: _format_status(data))
 
@@ -47,7 +47,7 @@ def _action_command(order: _Action) -> Callable[..., None]:
 _ACTION_HELP: dict[_Action, str] = {
     "pause": "Pause the rollout at its current traffic split.",
     "resume": "Continue a paused rollout, or retry one that was rolled back.",
-    "promote": "Give the new version all traffic now, or start despite a spent error budget.",
+    "promote": "Send all traffic to the new version now, or override an error budget freeze.",
     "abort": "Roll the new version back.",
 }
 for order, meaning in _ACTION_HELP.items():
@@ -64,9 +64,10 @@ def undo(name: Name, reason: Reason = "") -> None:
 
 @app.command()
 def check(name: Name, output: OutputOption = Output.table) -> None:
-    """Compare the outcomes of both versions, as a running platform does automatically.
+    """Compare the new and current versions on ground truth.
 
-    A new version that is clearly worse is rolled back.
+    The new version is rolled back if it is significantly worse. A running platform also performs
+    this check automatically.
     """
     result = current_client().check_rollout(name)
     counts = f"{result['new']:,} predictions by the new version and {result['current']:,}"

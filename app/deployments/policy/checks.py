@@ -19,11 +19,11 @@ def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
 
     A fallback must be deployed, need no extra request fields, and have the same output type.
     """
-    deployed = deployed_models(resources)
+    deployments = deployed_models(resources)
     families = {r.name: r.spec for r in resources if r.kind == "ModelFamily"}
     services = services_of(resources)
     outputs = {name: family.get("answer", "") for name, family in families.items()}
-    for model, (resource, spec) in deployed.items():
+    for model, (resource, spec) in deployments.items():
         fallback = spec.fallback.model
         kind = outputs.get(spec.family, "")
         if kind and spec.fallback.constant is not None:
@@ -36,33 +36,33 @@ def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
         prefix = f"{resource.address} falls back to {fallback!r}"
         if fallback == model:
             raise DefinitionError(f"{prefix}, which is itself", "Use another model or a constant.")
-        if fallback not in deployed:
-            hint = did_you_mean(fallback, [name for name in deployed if name != model], "models")
+        if fallback not in deployments:
+            hint = did_you_mean(fallback, [name for name in deployments if name != model], "models")
             raise DefinitionError(f"{prefix}, which no deployment serves", hint)
-        fallback_spec = deployed[fallback][1]
-        other = "embedding" if fallback_spec.part else outputs.get(fallback_spec.family, "")
-        if other != kind:
+        fallback_spec = deployments[fallback][1]
+        other_kind = "embedding" if fallback_spec.part else outputs.get(fallback_spec.family, "")
+        if other_kind != kind:
             raise DefinitionError(
-                f"{prefix}, which returns {other or 'one number'}, not {kind or 'one number'}",
+                f"{prefix}, which returns {other_kind or 'one number'}, not {kind or 'one number'}",
                 "Choose a fallback with the same output type.",
             )
         fields = request_fields(services, library, spec)
-        needed = request_fields(services, library, fallback_spec)
-        extra = sorted(name for name, kind in needed.items() if fields.get(name) != kind)
+        fallback_fields = request_fields(services, library, fallback_spec)
+        extra = sorted(name for name, kind in fallback_fields.items() if fields.get(name) != kind)
         if extra and fields:
             raise DefinitionError(
                 f"{prefix}, which needs request fields that {model!r} does not: {', '.join(extra)}",
-                "Choose a fallback that needs only the fields and keys of its model.",
+                "Choose a fallback that uses only the primary model's request fields and keys.",
             )
 
 
 STRICT_TIER = 1
-"""The tier whose rollouts must have a shadow and a canary."""
+"""The tier in which rollouts require both a shadow stage and a canary stage."""
 
 
 def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
     """Raises DefinitionError if a rollout splits on unknown fields or lacks a required stage."""
-    strict, services = _strict_projects(resources), services_of(resources)
+    strict_projects, services = _strict_projects(resources), services_of(resources)
     for resource in resources:
         if resource.kind != "Deployment":
             continue
@@ -73,7 +73,7 @@ def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
             fields = request_fields(services, library, spec)
             _check_units(resource, "rollout.by", spec.rollout.by, fields)
         arms = {stage.arm for stage in stages(spec.rollout)}
-        if resource.project in strict and arms != {SHADOW, CANARY}:
+        if resource.project in strict_projects and arms != {SHADOW, CANARY}:
             raise DefinitionError(
                 f"{resource.address} is in tier {STRICT_TIER}, but its rollout has no "
                 f"{'shadow' if SHADOW not in arms else 'step below 100%'}",
@@ -86,31 +86,31 @@ def check_experiments(resources: Sequence[Resource], library: Library) -> None:
 
     Without a key, the same customer could get a different version on each request.
     """
-    services, deployed = services_of(resources), deployed_models(resources)
+    services, deployments = services_of(resources), deployed_models(resources)
     for resource in resources:
-        if resource.kind != "Experiment" or resource.spec["model"] not in deployed:
+        if resource.kind != "Experiment" or resource.spec["model"] not in deployments:
             continue
-        _, served = deployed[resource.spec["model"]]
-        plan, by = plan_of(services, library, served), resource.spec["by"]
+        _, spec = deployments[resource.spec["model"]]
+        plan, split_fields = plan_of(services, library, spec), resource.spec["by"]
         if plan is None:
             continue
-        if not by and not plan.key_columns:
+        if not split_fields and not plan.key_columns:
             raise DefinitionError(
                 f"{resource.address}: requests for {resource.spec['model']} have no key",
                 "Set 'by' to the request fields that identify a customer.",
             )
-        _check_units(resource, "by", by, {**plan.key_columns, **plan.request_columns})
+        _check_units(resource, "by", split_fields, {**plan.key_columns, **plan.request_columns})
 
 
 def missing_rollout_warnings(
-    resources: Sequence[Resource], touched: Collection[str]
+    resources: Sequence[Resource], changed_addresses: Collection[str]
 ) -> Iterator[str]:
-    """Yields a warning for each ``touched`` tier 1 deployment without a rollout."""
-    strict = _strict_projects(resources)
+    """Yields a warning for each changed tier 1 deployment that has no rollout."""
+    strict_projects = _strict_projects(resources)
     for resource in resources:
-        if resource.kind != "Deployment" or not {resource.address} & set(touched):
+        if resource.kind != "Deployment" or not {resource.address} & set(changed_addresses):
             continue
-        if resource.project in strict and not resource.spec.get("rollout"):
+        if resource.project in strict_projects and not resource.spec.get("rollout"):
             yield (
                 f"{resource.address} is in tier {STRICT_TIER} without a rollout: "
                 "a new version gets all traffic immediately"
@@ -124,9 +124,9 @@ def _strict_projects(resources: Sequence[Resource]) -> set[str]:
 
 
 def _check_units(
-    resource: Resource, field: str, by: Sequence[str], fields: Mapping[str, str]
+    resource: Resource, field: str, split_fields: Sequence[str], fields: Mapping[str, str]
 ) -> None:
-    for name in by:
+    for name in split_fields:
         if fields and name not in fields:
             raise DefinitionError(
                 f"{resource.address}: requests have no field {name!r} ({field})",

@@ -15,50 +15,52 @@ from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.capacity.dedicated_replicas import LEAVING, NO_RESOURCES, Needs, Own
 
 HIGH_LOAD, LOW_LOAD = 0.5, 0.1
-"""The utilization above which a model gets dedicated replicas, and below which it loses them."""
+"""Utilization thresholds for moving a model to dedicated replicas and back to shared replicas."""
 HIGH_LOAD_DELAY, LOW_LOAD_DELAY = 3 * MINUTE, 15 * MINUTE
 _POLL_INTERVAL = 20 * SECOND
 
 
 class Stage(IntEnum):
-    """The stage of a model's dedicated replicas: none, running without requests, and serving."""
+    """The lifecycle stage of a model's dedicated replicas: absent, on standby, or serving."""
 
     NONE = 0
     THERE = 1
     ASKED = 2
 
 
-def next_stage(is_wanted: bool, dedicated: Own | None, needs: Needs = NO_RESOURCES) -> Stage | None:
-    """The next stage of a model's dedicated replicas; None if there is nothing to do but wait.
+def next_stage(
+    should_run: bool, dedicated: Own | None, needs: Needs = NO_RESOURCES
+) -> Stage | None:
+    """Returns the next stage for a model's dedicated replicas, or None if no change is due.
 
     Replicas that were started with different ``needs`` are stopped first.
     """
     if dedicated is None:
-        return Stage.THERE if is_wanted else None
-    is_wanted = is_wanted and dedicated.needs == needs
+        return Stage.THERE if should_run else None
+    should_run = should_run and dedicated.needs == needs
     if dedicated.state == LEAVING:
         return None
     if dedicated.is_asked:
-        return None if is_wanted and not dedicated.has_failed else Stage.THERE
-    if not is_wanted:
+        return None if should_run and not dedicated.has_failed else Stage.THERE
+    if not should_run:
         return Stage.NONE
     return Stage.ASKED if dedicated.is_ready else None
 
 
-def served_by(is_wanted: bool, dedicated: Own | None) -> str:
-    """Says where a model is served; empty if it only has shared replicas."""
+def served_by(should_run: bool, dedicated: Own | None) -> str:
+    """Describes which replicas serve a model. Returns "" if it only uses shared replicas."""
     if dedicated is None:
-        return "on shared replicas; dedicated replicas are about to start" if is_wanted else ""
+        return "on shared replicas; dedicated replicas are about to start" if should_run else ""
     if dedicated.is_asked:
         return DEDICATED_REPLICAS_READY
-    if not is_wanted:
+    if not should_run:
         return "on shared replicas; dedicated replicas are stopping"
     return f"on shared replicas until dedicated replicas are ready ({dedicated.state.lower()})"
 
 
 @dataclass(frozen=True, slots=True)
 class LoadSample:
-    """The busy time (µs) of each model up to ``at``, and the number of replicas for each.
+    """A snapshot of each model's cumulative busy time (µs) and the replica count.
 
     The replica count is the same for shared, per-tier and dedicated replicas.
     """
@@ -70,7 +72,7 @@ class LoadSample:
     def share_since(self, before: LoadSample, model: str) -> float:
         """Returns the fraction of replica time that a model has used since ``before``.
 
-        A replaced replica counts from 0 again, so the share may be too low.
+        Counters reset when a replica is replaced, so the result may be an underestimate.
         """
         capacity = (self.at - before.at) * self.replicas
         busy_time = self.by_model.get(model, 0) - before.by_model.get(model, 0)
@@ -88,20 +90,20 @@ class LoadState:
     since: int = 0
 
 
-def update_load_state(before: LoadState, utilization: float, now: int) -> LoadState:
-    """Applies a measurement. The state flips only after minutes beyond the threshold."""
-    if not (utilization < LOW_LOAD if before.is_heavy else utilization > HIGH_LOAD):
-        return LoadState(before.is_heavy)
-    since, delay = before.since or now, LOW_LOAD_DELAY if before.is_heavy else HIGH_LOAD_DELAY
+def update_load_state(state: LoadState, utilization: float, now: int) -> LoadState:
+    """Updates the load state from a utilization sample, with hysteresis to avoid flapping."""
+    if not (utilization < LOW_LOAD if state.is_heavy else utilization > HIGH_LOAD):
+        return LoadState(state.is_heavy)
+    since, delay = state.since or now, LOW_LOAD_DELAY if state.is_heavy else HIGH_LOAD_DELAY
     if now - since >= delay:
-        return LoadState(not before.is_heavy)
-    return LoadState(before.is_heavy, since)
+        return LoadState(not state.is_heavy)
+    return LoadState(state.is_heavy, since)
 
 
 class LoadTracker:
     """Tracks the load of each model with ``replicas: auto``.
 
-    It is not stored: after a restart, a model with dedicated replicas counts as heavy.
+    State is in memory only. After a restart, models with dedicated replicas are assumed to be busy.
     """
 
     def __init__(self) -> None:
@@ -109,25 +111,25 @@ class LoadTracker:
         self._weights: dict[str, LoadState] = {}
 
     def own(self, replicas: Mapping[str, str], existing: Collection[str] | None) -> frozenset[str]:
-        """The models that should have dedicated replicas, according to their specs.
+        """Returns the models that need dedicated replicas, based on replica mode and load.
 
         ``existing`` lists the models that already have them, or is None if that is unknown.
         """
         if existing is not None:
-            autos = [model for model, mode in replicas.items() if mode == "auto"]
-            self._weights = {m: self._weights.get(m, LoadState(m in existing)) for m in autos}
-        heavy = {model for model, weight in self._weights.items() if weight.is_heavy}
-        return frozenset(heavy | {model for model, mode in replicas.items() if mode == "own"})
+            auto_models = [model for model, mode in replicas.items() if mode == "auto"]
+            self._weights = {m: self._weights.get(m, LoadState(m in existing)) for m in auto_models}
+        busy_models = {model for model, state in self._weights.items() if state.is_heavy}
+        return frozenset(busy_models | {model for model, mode in replicas.items() if mode == "own"})
 
     def weigh(self, measure: Callable[[], LoadSample | None], now: int) -> None:
-        """Measures the load of the ``auto`` models again, if it is time to."""
-        last = self._last
-        if not self._weights or (last is not None and now - last.at < _POLL_INTERVAL):
+        """Samples the load of ``auto`` models if the poll interval has elapsed."""
+        previous = self._last
+        if not self._weights or (previous is not None and now - previous.at < _POLL_INTERVAL):
             return
-        work = measure()
-        if last is not None and work is not None:
+        sample = measure()
+        if previous is not None and sample is not None:
             self._weights = {
-                model: update_load_state(weight, work.share_since(last, model), work.at)
-                for model, weight in self._weights.items()
+                model: update_load_state(state, sample.share_since(previous, model), sample.at)
+                for model, state in self._weights.items()
             }
-        self._last = work or last
+        self._last = sample or previous

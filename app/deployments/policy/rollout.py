@@ -21,7 +21,7 @@ from tondo.serving.arms.split import CANARY, CURRENT, SHADOW, Split
 from tondo.training.package.arrays import Floats
 
 ALPHA = 0.001
-"""The chance of a false alarm for each guard and stage."""
+"""The false positive rate per guardrail and stage."""
 _Z = NormalDist().inv_cdf(1 - ALPHA)
 _HALVINGS = 10
 _EPSILON = 1e-6
@@ -66,13 +66,13 @@ def stage_at(spec: RolloutSpec | None, number: int) -> Stage | None:
 
 def split_of(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_us: int) -> Split:
     """Returns the traffic split for a stage."""
-    shares = {stage.arm: stage.percent / 100} if stage.percent else {}
-    return Split(model, salt, str(stage.number), shares, stage.arm == SHADOW, spec.by, late_us)
+    fractions = {stage.arm: stage.percent / 100} if stage.percent else {}
+    return Split(model, salt, str(stage.number), fractions, stage.arm == SHADOW, spec.by, late_us)
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Stay in this stage; ``unsure`` if its time is up, but there were too few requests."""
+    """A decision to stay in this stage. ``unsure`` means it timed out with too few requests."""
 
     why: str = ""
     unsure: bool = False
@@ -80,12 +80,12 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Next:
-    """Continue to the next stage."""
+    """A decision to advance to the next stage."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Roll the new version back."""
+    """A decision to roll back the new version."""
 
     why: str
     hint: str = ""
@@ -131,47 +131,47 @@ def breach(new: Tally, current: Tally, limits: AbortSpec) -> str:
         "late": (new.late, current.late, "were late"),
     }
     for name, (count, baseline, outcome) in guards.items():
-        allowed = getattr(limits, name)
-        if is_higher(count, new.requests, rate_upper_bound(baseline, current.requests) + allowed):
+        tolerance = getattr(limits, name)
+        if is_higher(count, new.requests, rate_upper_bound(baseline, current.requests) + tolerance):
             reason = f": {new.reason}" if name == "errors" and new.reason else ""
             return (
                 f"{count:,} of its {new.requests:,} requests {outcome}, and {baseline:,} of "
-                f"{current.requests:,} to the current version ({name}: {allowed:g}){reason}"
+                f"{current.requests:,} to the current version ({name}: {tolerance:g}){reason}"
             )
     return ""
 
 
 def rate_upper_bound(count: int, total: int) -> float:
-    """The highest rate that is plausible after ``count`` of ``total`` (Wilson's upper bound)."""
+    """Returns the upper bound of the Wilson score interval for ``count / total``."""
     if not total:
         return 1.0
-    share, square = count / total, _Z * _Z / total
-    spread = _Z * math.sqrt(share * (1 - share) / total + square / (4 * total))
-    return min((share + square / 2 + spread) / (1 + square), 1.0)
+    rate, square = count / total, _Z * _Z / total
+    margin = _Z * math.sqrt(rate * (1 - rate) / total + square / (4 * total))
+    return min((rate + square / 2 + margin) / (1 + square), 1.0)
 
 
 def is_higher(count: int, total: int, rate: float) -> bool:
-    """Whether ``count`` of ``total`` shows that the true rate is above ``rate``."""
+    """Returns whether ``count / total`` significantly exceeds ``rate`` in a sequential test."""
     rate = max(rate, _EPSILON)
     if rate >= 1 or count <= rate * total:
         return False
     # Alternatives between the allowed rate and 1, closer to the allowed one with each halving.
-    others = [rate + (1 - rate) / 2**halving for halving in range(1, _HALVINGS + 1)]
-    ratios = [
+    alternatives = [rate + (1 - rate) / 2**halving for halving in range(1, _HALVINGS + 1)]
+    log_ratios = [
         count * math.log(other / rate) + (total - count) * math.log((1 - other) / (1 - rate))
-        for other in others
+        for other in alternatives
     ]
-    largest = max(ratios)
-    mean = sum(math.exp(ratio - largest) for ratio in ratios) / len(ratios)
+    largest = max(log_ratios)
+    mean = sum(math.exp(ratio - largest) for ratio in log_ratios) / len(log_ratios)
     return largest + math.log(mean) > -math.log(ALPHA)
 
 
-def errors_are_larger(new: Floats, current: Floats, allowed: float, *, is_paired: bool) -> bool:
-    """Returns whether the mean error grew by significantly more than the fraction ``allowed``.
+def errors_are_larger(new: Floats, current: Floats, tolerance: float, *, is_paired: bool) -> bool:
+    """Returns whether the mean error grew by significantly more than the fraction ``tolerance``.
 
-    ``is_paired`` if both have errors for the same requests, in the same order.
+    Set ``is_paired`` if both arrays cover the same requests in the same order.
     """
-    limit = current * (1 + allowed)
+    limit = current * (1 + tolerance)
     if is_paired:
         return mean_lower_bound(new - limit) > 0
     return mean_lower_bound(new) + mean_lower_bound(-limit) > 0
@@ -186,25 +186,30 @@ def mean_lower_bound(values: Floats) -> float:
     count = len(values)
     if count < _MIN_OUTCOMES:
         return -math.inf
-    strict = -2 * math.log(ALPHA)
-    grown = count * (strict + math.log(strict) + 1) / _TYPICAL_OUTCOMES
-    width = 2 * (grown + 1) / (count * grown) * math.log(math.sqrt(grown + 1) / ALPHA)
+    log_term = -2 * math.log(ALPHA)
+    scaled_count = count * (log_term + math.log(log_term) + 1) / _TYPICAL_OUTCOMES
+    width = (
+        2
+        * (scaled_count + 1)
+        / (count * scaled_count)
+        * math.log(math.sqrt(scaled_count + 1) / ALPHA)
+    )
     return float(np.mean(values) - np.std(values) * math.sqrt(width))
 
 
-def score_shift(new: Sequence[float], current: Sequence[float], allowed: float) -> str:
-    """Describes the score shift between two versions if it exceeds ``allowed``, or returns "".
+def score_shift(new: Sequence[float], current: Sequence[float], max_shift: float) -> str:
+    """Describes the score shift between two versions if it exceeds ``max_shift``, or returns "".
 
     The shift is the Wasserstein distance in standard deviations of the current scores. Unlike a
     binned distance, it is small if one model predicts 0.181 where the other predicts 0.180.
     """
-    spread = float(np.std(current)) if len(current) else 0.0
-    if not len(new) or spread < _EPSILON:
-        return ""  # a single kind of request, or a constant, says nothing about others
+    std = float(np.std(current)) if len(current) else 0.0
+    if not len(new) or std < _EPSILON:
+        return ""  # the shift cannot be normalized without variance in the scores
     shift = np.abs(np.quantile(new, _QUANTILES) - np.quantile(current, _QUANTILES)).mean()
-    if shift / spread <= allowed:
+    if shift / std <= max_shift:
         return ""
     return (
-        f"its scores for the same requests are {shift / spread:.1f} standard deviations from the "
-        f"current ones (scores: {allowed:g})"
+        f"its scores for the same requests are {shift / std:.1f} standard deviations from the "
+        f"current ones (scores: {max_shift:g})"
     )

@@ -1,6 +1,6 @@
-"""The hints in a deployment's status.
+"""Builds the hints shown in a deployment's status.
 
-Each command is complete, and ends with a semicolon or with the hint, so that it can be copied.
+Commands must be safe to copy and paste, so each is followed by a semicolon or ends the hint.
 """
 
 from __future__ import annotations

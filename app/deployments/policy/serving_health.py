@@ -18,7 +18,7 @@ UNSERVED = "nothing is served"
 
 
 class Health(NamedTuple):
-    """The state of a deployment, and the reason unless it is ``ok``."""
+    """A deployment's health state, with a description of the problem if it is unhealthy."""
 
     state: HealthState = "ok"
     problem: str = ""
@@ -26,11 +26,11 @@ class Health(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class HealthSignals:
-    """The current signals from which the health of deployments is derived.
+    """The inputs used to compute deployment health.
 
-    ``unobserved`` is for how long (µs) no requests have been counted, if that is unusual.
-    ``last_minute`` has the requests by model, and ``alerts`` the text of open ones by resource.
-    ``unserved`` says why a deployment or chain serves nothing, also by resource.
+    ``unobserved`` is the length (µs) of an ongoing gap in request metrics, or 0. ``last_minute``
+    maps models to request counts. ``alerts`` maps resources to the text of their open alerts, and
+    ``unserved`` maps deployments and chains to the reason they are not serving.
     """
 
     is_running: bool = True
@@ -58,9 +58,9 @@ class HealthSignals:
         if address in self.alerts:
             return Health("at risk", self.alerts[address])
         # The text of these alerts may mention resources in other projects.
-        for part in (FRONT_DOOR, PREDICTORS, ONLINE_STORE):
-            if part in self.alerts:
-                return Health("at risk", f"{part} has an open alert")
+        for component in (FRONT_DOOR, PREDICTORS, ONLINE_STORE):
+            if component in self.alerts:
+                return Health("at risk", f"{component} has an open alert")
         return Health()
 
 
@@ -72,17 +72,17 @@ def why_unserved(status: Status) -> str:
     if progress.serving is not None:
         return progress.outage and f"{UNSERVED}: {progress.outage}"
     message, detail = progress.message.replace(f"; {UNSERVED}", ""), progress.operator_message
-    why = message if detail in message else f"{message} ({detail})"
-    return f"{UNSERVED}: {why or 'the control loop has not processed it yet'}"
+    reason = message if detail in message else f"{message} ({detail})"
+    return f"{UNSERVED}: {reason or 'the control loop has not processed it yet'}"
 
 
 def with_unhealthy(
     items: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
 ) -> list[AttentionItem]:
-    """Returns the attention items, plus any unhealthy deployments that they do not cover.
+    """Returns ``items`` plus an item for each unhealthy deployment not already listed.
 
-    ``levels`` are the rows of ``tondo slo``. A problem of the whole platform is listed once, for
-    readers who would otherwise see nothing of it.
+    ``levels`` contains the rows of ``tondo slo``. A platform-wide problem is added once, so that
+    users without access to platform alerts still see it.
     """
     item_keys = {(row["kind"], row["name"]) for row in items}
     extra: dict[tuple[str, str], AttentionItem] = {}

@@ -1,12 +1,12 @@
-"""The rollout of one deployment: a pure state machine.
+"""A pure state machine for a deployment's rollout.
 
 ``Pending → Validating → Staging → Steady ⇄ Degraded``. If a candidate is rejected, the last good
 version keeps serving (``Degraded``). If the replicas cannot load it, it is rolled back
 (``RollingBack → RolledBack``). If the target changes during a rollout, it is ``Superseded``.
-A timeout is no verdict on the candidate, so it is retried with backoff.
+A timeout is treated as transient and retried with backoff.
 
-With a rollout in stages, the candidate is first served beside the current version:
-``Staging → Shadow → Canary → Promoting → Steady``. It is rolled back if it does worse. People can
+In a staged rollout, the candidate first runs alongside the current version:
+``Staging → Shadow → Canary → Promoting → Steady``. It is rolled back if it regresses. Users can
 pause it, resume it, promote the candidate early, or abort (``ORDERS``).
 """
 
@@ -78,10 +78,10 @@ def advance(
     now: int,
     staging_timeout: int,
 ) -> RolloutProgress:
-    """The next state of a deployment; the same state if there is nothing to do but wait.
+    """Returns a deployment's next state, or the current state if no transition is due.
 
-    ``target`` is the resolved version, or why there is none. Validation happens elsewhere: a
-    deployment stays in ``Validating`` until it has a verdict.
+    ``target`` is the resolved version, or an error message if resolution failed. The caller runs
+    validation, and the deployment stays in ``Validating`` until a verdict is recorded.
     """
     if progress.generation != deployment.generation:
         # Changing the spec restarts the current stage.
@@ -102,12 +102,12 @@ def advance(
     if progress.phase in (STAGING, PROMOTING):
         return _advance_staging(deployment, progress, target, replicas, now, staging_timeout)
     if progress.phase == ROLLING_BACK:
-        good = progress.serving
-        assert good is not None
-        if _load_status(deployment.model, good, replicas)[0]:
+        last_good = progress.serving
+        assert last_good is not None
+        if _load_status(deployment.model, last_good, replicas)[0]:
             return progress
         return enter_phase(
-            progress, ROLLED_BACK, now, progress.message + _serving_suffix(good), progress.hint
+            progress, ROLLED_BACK, now, progress.message + _serving_suffix(last_good), progress.hint
         )
     return _verify_serving(deployment, progress, target, replicas, now)
 
@@ -149,8 +149,8 @@ def _apply_verdict(
         message = f"{name} is waiting until its features are online{suffix}"
         return _wait_for_features(progress, message, verdict.hint, _POLL_INTERVAL, now)
     if verdict.unfamiliar:
-        why = f"these inputs differ from its training data: {verdict.unfamiliar}"
-        message = f"{name} is on hold because {why}{suffix}"
+        reason = f"these inputs differ from its training data: {verdict.unfamiliar}"
+        message = f"{name} is on hold because {reason}{suffix}"
         return _wait_for_features(
             progress, message, hints.unfamiliar(deployment.name), 12 * _POLL_INTERVAL, now
         )
@@ -224,25 +224,25 @@ def _advance_stage(
     stage = stage_at(spec, progress.stage)
     if spec is None or stage is None:
         if progress.paused:
-            why = "its rollout was removed while it was paused"
-            return roll_back(deployment.name, progress, ValidationVerdict(why), now)
+            reason = "its rollout was removed while it was paused"
+            return roll_back(deployment.name, progress, ValidationVerdict(reason), now)
         return promote_target(progress, now)
-    problem, refused = _load_status(serving_name(deployment.model, stage.arm), target, replicas)
+    problem, failure = _load_status(serving_name(deployment.model, stage.arm), target, replicas)
     if progress.phase == STAGING:
         if problem:
-            return _wait_for_load(deployment.name, progress, problem, refused, now, timeout)
+            return _wait_for_load(deployment.name, progress, problem, failure, now, timeout)
         return _enter_stage(progress, target, stage, now)
-    if refused:
-        return roll_back(deployment.name, progress, refused, now)
+    if failure:
+        return roll_back(deployment.name, progress, failure, now)
     if replicas is None:
         return progress
     evidence, since = _collect_evidence(deployment, replicas, stage)
     decision = decide(spec, stage, evidence, max(progress.began, since), now)
-    after = _apply_decision(deployment.name, progress, target, decision, spec, stage, now)
+    new_progress = _apply_decision(deployment.name, progress, target, decision, spec, stage, now)
     counts = {arm: tally.counts() for arm, tally in evidence.items()}
-    if after == progress and not _has_grown(progress.counts, counts):
+    if new_progress == progress and not _has_grown(progress.counts, counts):
         return progress
-    return replace(after, counts=counts)
+    return replace(new_progress, counts=counts)
 
 
 def _apply_decision(
@@ -259,10 +259,10 @@ def _apply_decision(
     if progress.paused:
         return progress
     if isinstance(decision, Next):
-        following = stage_at(spec, stage.number + 1)
-        if following is None or following == stage:
+        next_stage = stage_at(spec, stage.number + 1)
+        if next_stage is None or next_stage == stage:
             return promote_target(progress, now)
-        return _enter_stage(progress, target, following, now)
+        return _enter_stage(progress, target, next_stage, now)
     phase = INCONCLUSIVE if decision.unsure else stage.phase
     hint = hints.inconclusive(name) if decision.unsure else ""
     return enter_phase(progress, phase, now, f"{stage.text(target.version)}: {decision.why}", hint)
@@ -309,9 +309,9 @@ def _advance_staging(
     now: int,
     timeout: int,
 ) -> RolloutProgress:
-    problem, refused = _load_status(deployment.model, target, replicas)
+    problem, failure = _load_status(deployment.model, target, replicas)
     if problem:
-        return _wait_for_load(deployment.name, progress, problem, refused, now, timeout)
+        return _wait_for_load(deployment.name, progress, problem, failure, now, timeout)
     previous = progress.previous if progress.serving == target else progress.serving
     steady = replace(progress, serving=target, previous=previous, retries=0)
     return enter_phase(steady, STEADY, now, f"version {target.version} is served")
@@ -321,42 +321,44 @@ def _wait_for_load(
     name: str,
     progress: RolloutProgress,
     problem: str,
-    refused: ValidationVerdict | None,
+    failure: ValidationVerdict | None,
     now: int,
     timeout: int,
 ) -> RolloutProgress:
     """Waits for the replicas to load the target, and rolls back on failure or timeout.
 
-    The timeout restarts after an outage, in which no replica could load anything.
+    The timeout resets after an outage, because replicas cannot load models while they are down.
     """
     if problem in OUTAGES:
         return replace(progress, operator_message=problem)
     if progress.operator_message in OUTAGES:
         return replace(progress, operator_message=problem, since=now)
-    if not refused and now - progress.since < timeout:
+    if not failure and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
-    late = ValidationVerdict(f"not loaded in time: {problem}", again=True, transient=True)
-    return roll_back(name, progress, refused or late, now)
+    timeout_verdict = ValidationVerdict(
+        f"not loaded in time: {problem}", again=True, transient=True
+    )
+    return roll_back(name, progress, failure or timeout_verdict, now)
 
 
 OUTAGES = ("Serve does not answer", "no replica is up")
 
 
 def outage_of(model: str, progress: RolloutProgress, replicas: Replicas) -> str:
-    """Returns why no replica is serving a model, or "" if one is or the model has no version."""
+    """Returns the reason for a model's outage, or "" if it is serving or has no version yet."""
     pushed = progress.pushed
     if pushed is None:
         return ""
     slots = [slot for replica in replicas or () if (slot := replica.get(model))]
-    problem, refused = _load_status(model, pushed, replicas)
+    problem, failure = _load_status(model, pushed, replicas)
     for slot in slots:
         # Until a replica has loaded a new version, it serves the previous one.
         has_version = slot.ready or slot.version not in (None, pushed.version)
         # A replica that has not tried to load it would probably fail like the others.
-        if has_version and (slot.loaded or not refused):
+        if has_version and (slot.loaded or not failure):
             return ""
-    if refused:
-        return f"version {pushed.version} does not load: {refused.refused}"
+    if failure:
+        return f"version {pushed.version} does not load: {failure.refused}"
     return problem if problem in OUTAGES else f"no replica has loaded version {pushed.version}"
 
 
@@ -380,10 +382,10 @@ def _verify_serving(
     replicas: Replicas,
     now: int,
 ) -> RolloutProgress:
-    """Steady, Degraded and RolledBack: checks that the replicas still serve the right version."""
+    """Checks that the replicas still serve the expected version once a rollout has settled."""
     verdict = progress.verdict
     if verdict is not None and verdict.refused and target == progress.serving:
-        # The replicas keep retrying a version that has served, so no refusal of it is final.
+        # Replicas keep retrying a previously served version, so its load failures are transient.
         progress = replace(progress, verdict=None)
     elif verdict is not None and verdict.refused:
         if verdict.again and now - progress.since >= _retry_delay(progress):
@@ -392,10 +394,10 @@ def _verify_serving(
         return replace(progress, hint=_refusal_hint(deployment.name, progress))
     if target != progress.serving:
         return enter_phase(progress, VALIDATING, now, f"checking version {target.version}")
-    problem, refused = _load_status(deployment.model, target, replicas)
+    problem, failure = _load_status(deployment.model, target, replicas)
     if problem:
-        why = f"{problem}: {refused.refused}" if refused else problem
-        message = f"predictions may be slow or refused: {why}"
+        detail = f"{problem}: {failure.refused}" if failure else problem
+        message = f"predictions may be slow or refused: {detail}"
         return enter_phase(progress, DEGRADED, now, message, operator_message=problem)
     reasons = (replica[deployment.model].reason for replica in replicas or ())
     reason = next(filter(None, reasons), "")
@@ -416,10 +418,10 @@ def _load_status(
     if not replicas:
         return OUTAGES[1], None
     slots = [replica.get(name) for replica in replicas]
-    others = [slot for slot in slots if slot is None or not slot.serves(candidate)]
-    failed = [slot for slot in others if slot is not None and slot.reason]
-    ready = len(slots) - len(others)
-    problem = f"{ready} of {len(slots)} replicas serve it" if others else ""
+    unready = [slot for slot in slots if slot is None or not slot.serves(candidate)]
+    failed = [slot for slot in unready if slot is not None and slot.reason]
+    ready = len(slots) - len(unready)
+    problem = f"{ready} of {len(slots)} replicas serve it" if unready else ""
     if not failed:
         return problem, None
     worst = min(failed, key=lambda slot: slot.transient)
@@ -435,7 +437,7 @@ def _serving_suffix(serving: Candidate | None) -> str:
 
 
 RolloutAction = Callable[[str, RolloutProgress, str, int], RolloutProgress]
-"""Takes the deployment's name and progress, who gave the order and why, and the time (UTC µs)."""
+"""A user action. Takes the deployment name, progress, actor and reason, and time (UTC µs)."""
 
 
 def pause(name: str, progress: RolloutProgress, why: str, now: int) -> RolloutProgress:
@@ -483,10 +485,10 @@ ORDERS: Mapping[str, RolloutAction] = {
 }
 
 
-def _wrong_phase_error(name: str, progress: RolloutProgress, order: str) -> Conflict:
+def _wrong_phase_error(name: str, progress: RolloutProgress, action: str) -> Conflict:
     hint = "A rollout starts when the deployment's version or alias changes."
     if progress.phase == ROLLED_BACK:
         hint = f"To retry it: tondo rollout resume {name}"
     return Conflict(
-        f"no rollout to {order}: the deployment's phase is {progress.display_phase}", hint
+        f"no rollout to {action}: the deployment's phase is {progress.display_phase}", hint
     )

@@ -1,4 +1,4 @@
-"""Example requests to a served model, from its training set."""
+"""Builds example prediction requests from a model's training set."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.training.gallery import ModelVersion
 
 
 def predict_command(model: str, request: ExampleRequest) -> str:
-    """The command that sends a request to a model."""
+    """Returns the ``tondo predict`` command line for a request."""
     body = orjson.dumps(request).decode()
     return f"tondo predict {shlex.quote(model)} --json {shlex.quote(body)}"
 
@@ -28,14 +28,14 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
 
     The values are null if the row cannot be read.
     """
-    parts = {"entities": version.inputs["entities"], "request": version.inputs["request"]}
+    schema = {"entities": version.inputs["entities"], "request": version.inputs["request"]}
     if part:
         from tondo.training.package import load_package
 
         digest = version.package(part)
         plan = load_package(platform.artifacts().path(digest), digest).plan
-        parts = {"entities": plan.key_columns, "request": plan.request_columns}
-    types = {**parts["request"], **parts["entities"]}
+        schema = {"entities": plan.key_columns, "request": plan.request_columns}
+    types = {**schema["request"], **schema["entities"]}
     try:
         spine = find_set(platform.home, version.lineage.training_set).spine
         batch = next(pq.ParquetFile(spine).iter_batches(1))
@@ -43,11 +43,11 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleR
     except (NotFound, OSError, StopIteration, LookupError):
         row = {}
     request: ExampleRequest = {
-        "entities": {name: row.get(name) for name in parts["entities"]},
-        "request": {n: row.get(n) for n in parts["request"] if n not in parts["entities"]},
+        "entities": {name: row.get(name) for name in schema["entities"]},
+        "request": {n: row.get(n) for n in schema["request"] if n not in schema["entities"]},
     }
-    plain: ExampleRequest = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
-    return plain
+    payload: ExampleRequest = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
+    return payload
 
 
 def _value(column: pa.Array, dtype: DType) -> Any:

@@ -71,11 +71,11 @@ def explain(
 
 def _check_reproducible(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:
     """Raises DamagedData if the logged features do not reproduce the logged prediction."""
-    logged = answer.sort_quantiles(answer.scores(row.column(PREDICTION)))
-    if not np.allclose(logged, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
+    logged_scores = answer.sort_quantiles(answer.scores(row.column(PREDICTION)))
+    if not np.allclose(logged_scores, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
         raise DamagedData(
             f"cannot reproduce prediction {request!r} from its logged features: got "
-            f"{answer.plain(scores)[0]}, not {answer.plain(logged)[0]}",
+            f"{answer.plain(scores)[0]}, not {answer.plain(logged_scores)[0]}",
             "Check whether the prediction log was modified, for example by an erasure.",
         )
 

@@ -1,4 +1,4 @@
-"""Compares both versions in a rollout stage on real outcomes."""
+"""Compares a rollout's new and current versions on ground truth."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
 _OUTCOME_WINDOW = 7 * DAY
-"""The maximum delay from prediction to outcome; the default of ``tondo monitor quality``."""
+"""The maximum label delay. Matches the default of ``tondo monitor quality``."""
 _COMPARABLE_KINDS = ("probability", "value")
 """The output kinds whose errors can be compared row by row."""
 
 
 @dataclass(frozen=True, slots=True)
 class PredictionErrors:
-    """The ids and squared errors of a version's predictions that have a known outcome."""
+    """The request ids and squared errors of a version's labeled predictions."""
 
     ids: Any
     errors: Floats
@@ -44,8 +44,11 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     could be compared. Raises Conflict if no stage is in progress.
     """
     with platform.catalog() as catalog:
-        stored = catalog.get("Deployment", name)
-    spec, progress = DeploymentSpec.model_validate(stored.resource.spec), progress_of(stored.status)
+        deployment = catalog.get("Deployment", name)
+    spec, progress = (
+        DeploymentSpec.model_validate(deployment.resource.spec),
+        progress_of(deployment.status),
+    )
     if progress.beside is None or progress.pushed is None or not progress.began:
         raise Conflict(f"{name} has no active rollout stage", f"Run: tondo rollout status {name}")
     errors, problem = dict[int, PredictionErrors](), ""
@@ -55,12 +58,12 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
         problem = error.what
     empty = PredictionErrors(np.empty(0, str), np.empty(0))
     new, current = (errors.get(each.version, empty) for each in (progress.beside, progress.pushed))
-    allowed = (spec.rollout or RolloutSpec()).abort_if.outcomes
+    tolerance = (spec.rollout or RolloutSpec()).abort_if.outcomes
     result: RolloutOutcomes = {
         "began": progress.began,
         "new": len(new.ids),
         "current": len(current.ids),
-        "worse": _describe_regression(new, current, allowed),
+        "worse": _describe_regression(new, current, tolerance),
         "lacks": problem,
     }
     path = platform.home.checks / f"{name}.rollout"
@@ -100,18 +103,19 @@ def _errors_by_version(platform: Platform, family: str, since: int) -> dict[int,
     }
 
 
-def _describe_regression(new: PredictionErrors, current: PredictionErrors, allowed: float) -> str:
-    """Describes the new version's errors if they are significantly too large, or returns "".
+def _describe_regression(new: PredictionErrors, current: PredictionErrors, tolerance: float) -> str:
+    """Describes a significant increase in the new version's error, or returns "".
 
-    A shadow scores the same requests as the current version, which shows small differences.
+    If both versions scored mostly the same requests, as in a shadow stage, this uses a paired test,
+    which is more sensitive.
     """
     _, new_rows, current_rows = np.intersect1d(new.ids, current.ids, return_indices=True)
     a, b = new.errors, current.errors
     if is_paired := 2 * len(new_rows) >= len(a) > 0:
         a, b = a[new_rows], b[current_rows]
-    if not errors_are_larger(a, b, allowed, is_paired=is_paired):
+    if not errors_are_larger(a, b, tolerance, is_paired=is_paired):
         return ""
     return (
         f"its mean squared error was {a.mean():.4g} in {len(a):,} predictions, versus "
-        f"{b.mean():.4g} for the current version (outcomes: {allowed:g})"
+        f"{b.mean():.4g} for the current version (outcomes: {tolerance:g})"
     )

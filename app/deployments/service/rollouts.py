@@ -27,18 +27,18 @@ def rollout_of(platform: Platform, name: str) -> RolloutStatus:
     """Returns a rollout's status, with its stages and the results of the latest stage."""
     name = platform.called("Deployment", name)
     with platform.catalog() as catalog:
-        stored = catalog.get("Deployment", name)
-    spec = DeploymentSpec.model_validate(stored.resource.spec).rollout
-    progress, ready = progress_of(stored.status), stored.status.condition("Ready")
+        deployment = catalog.get("Deployment", name)
+    spec = DeploymentSpec.model_validate(deployment.resource.spec).rollout
+    progress, ready = progress_of(deployment.status), deployment.status.condition("Ready")
     return {
         "deployment": name,
-        "phase": stored.status.phase,
+        "phase": deployment.status.phase,
         "message": ready.message if ready else "",
         "hint": ready.hint if ready else "",
         "current": progress.pushed.version if progress.pushed else None,
         "candidate": progress.beside.version if progress.beside else None,
         "stages": [] if spec is None else _stages(spec, progress),
-        "counts": stored.status.detail.get("counts", {}),
+        "counts": deployment.status.detail.get("counts", {}),
         "outcomes": latest_comparison(platform.home, name, progress.began),
     }
 
@@ -63,13 +63,13 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
 
 
 def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
-    """Rolls the new version back if it is significantly worse on real outcomes.
+    """Rolls back the new version if it is significantly worse on ground truth.
 
-    Raises Conflict if there is no stage.
+    Raises Conflict if no rollout stage is in progress.
     """
     name = platform.called("Deployment", name)
     result = compare_outcomes(platform, name)
-    # Meanwhile, another stage or the rollout of another version may have begun.
+    # Re-read the status: a new stage or rollout may have started during the comparison.
     if result["worse"] and rollout_of(platform, name)["outcomes"]:
         order(platform, name, "abort", result["worse"])
     clear_record(platform.home, "rollout", name)
@@ -77,7 +77,7 @@ def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
 
 
 def _stages(spec: RolloutSpec, progress: RolloutProgress) -> list[RolloutStage]:
-    active = progress.stage if progress.began else None  # before, it is still being loaded
+    active = progress.stage if progress.began else None  # None while the version is loading
     return [
         {
             "arm": stage.arm,

@@ -41,7 +41,7 @@ _WINDOW = 7 * DAY
 _MAX_ROWS = 2_000
 _MAX_NAMES = 3
 _POLICY = DriftPolicy(outside_floor=0.05)
-"""Blocking a rollout needs more evidence than an alert, because counters outgrow any range."""
+"""A more lenient policy than for alerts, because counters naturally outgrow their range."""
 _COLUMNS = ["at", "entities", "request", "version"]
 
 
@@ -64,7 +64,7 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
         names = {column.feature for column in baseline}
         drifted = [column for column in drifted if column.feature not in names]
         if current is not None and not any(b.limits for b in current.baseline().features.values()):
-            # A package of an earlier release cannot show that its range is exceeded as well.
+            # Older packages store no value ranges, so ignore drift that is only out of range.
             drifted = [column for column in drifted if column.has_shifted or column.has_texts]
     text = ", ".join(_describe_drift(column) for column in drifted[:_MAX_NAMES])
     return f"{text} and {len(drifted) - _MAX_NAMES} others" if len(drifted) > _MAX_NAMES else text
@@ -83,7 +83,7 @@ def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Tabl
 def _find_drift(
     online: OnlineStore, clock: Clock, package: Package, requests: pa.Table
 ) -> list[FeatureDrift]:
-    """The inputs of a package that differ from its training rows by more than chance."""
+    """Returns the package's inputs that differ significantly from its training data."""
     plan, spine = package.plan, spine_of(requests, package.plan)
     rows = _read_online(online, clock, plan, spine)
     if rows is None:
@@ -119,7 +119,7 @@ def _effective_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
 def _read_online(
     online: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
 ) -> pa.Table | None:
-    """The outputs of a service for the requests; None if some cannot be read."""
+    """Reads the online features for the requests, or returns None if any read fails."""
     reader = FeatureReader(plan, online, cache_us=0, clock=clock)
     requests = spine.to_pylist()
     results = reader.read(requests, [clock.now()] * len(requests))
@@ -135,7 +135,7 @@ def _read_online(
 
 
 def _time_dependent_outputs(plan: ServicePlan) -> set[str]:
-    """The outputs that depend on the time of the request."""
+    """Returns the output columns that depend on the request time."""
     parts = [(view.role, view.derived) for view in plan.views]
     parts += [(request.view.name, request.derived) for request in plan.requests]
     refs = {

@@ -26,7 +26,7 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(slots=True)
 class PackageValidator:
-    """Implements Validator: digest first, then a child process, then the feature definitions."""
+    """Verifies a package's digest, tests it in a subprocess, and checks its feature views."""
 
     artifacts: ArtifactStore
     library: Callable[[], Library]
@@ -54,18 +54,18 @@ class PackageValidator:
                 "Register it under its own family.",
             )
         self._check_features(package.plan, self.library())
-        answer, hint, unfamiliar = package.manifest.answer, "", ""
+        answer, hint, input_drift = package.manifest.answer, "", ""
         try:
             views = dict.fromkeys(part.view for part in package.plan.views)
             if missing := [view.name for view in views if not self.is_online(view)]:
                 hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing)
             else:
-                unfamiliar = self._compare_inputs(package)
+                input_drift = self._compare_inputs(package)
         except Unavailable as error:  # an outage must not let the version pass unchecked
             _log.info("the features of %s were not checked: %s", family, error.what)
             hint = "Reading its features failed and will be retried. Run: tondo status"
-        answers = "" if answer.is_single else answer.kind
-        return ValidationVerdict(hint=hint, answers=answers, unfamiliar=unfamiliar)
+        output_kind = "" if answer.is_single else answer.kind
+        return ValidationVerdict(hint=hint, answers=output_kind, unfamiliar=input_drift)
 
     def _compare_inputs(self, package: Package) -> str:
         try:
@@ -87,17 +87,17 @@ class PackageValidator:
     def _check_features(self, plan: ServicePlan, library: Library) -> None:
         """Rejects a model if a view definition that it was trained on is no longer available."""
         fingerprints = {view.name: view.fingerprint for view in library.views()}
-        earlier = {view.fingerprint for view in library.earlier_views()}
+        old_fingerprints = {view.fingerprint for view in library.earlier_views()}
         for view in (part.view for part in plan.views):
             current, ref = fingerprints.get(view.name), f"{view.name}@{view.fingerprint}"
             if current == view.fingerprint:
                 continue
-            if current is None and view.fingerprint not in earlier:
+            if current is None and view.fingerprint not in old_fingerprints:
                 raise DefinitionError(
                     f"its feature view {view.name} is not applied",
                     "In the folder of the project that defines it, run: tondo apply . --yes",
                 )
-            if view.fingerprint not in earlier:
+            if view.fingerprint not in old_fingerprints:
                 raise DefinitionError(
                     f"the definition of feature view {view.name} has changed since training "
                     f"({view.fingerprint} then, {current} now)",

@@ -1,4 +1,4 @@
-"""Decides what the replicas serve for the arms of an experiment, and when an arm is harmful."""
+"""Traffic splits and guardrail checks for experiment arms."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tondo.serving.arms.split import CURRENT, SHADOW, Split, serving_name
 class ServedArms:
     """The versions and traffic split of an experiment, served alongside the current version.
 
-    Each arm has the name that it is served under, its name in the log, and its version.
+    Each entry in ``arms`` is a (serving name, log label, version) tuple.
     """
 
     arms: tuple[tuple[str, str, Candidate], ...]
@@ -25,40 +25,40 @@ class ServedArms:
 
 
 def labels_of(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
-    """The names of an experiment's arms in the prediction log.
+    """Returns the labels that identify an experiment's arms in the prediction log.
 
     In a shadow experiment, the control is the version that is currently serving.
     """
     return (CURRENT, SHADOW) if spec.shadow else tuple(f"{name}.{arm.name}" for arm in spec.arms)
 
 
-def run_of(name: str, course: ExperimentState) -> str:
+def run_of(name: str, state: ExperimentState) -> str:
     """Returns an id for the experiment's current run, which changes when it restarts."""
-    return f"{name}:{course.began}"
+    return f"{name}:{state.began}"
 
 
-def served_arms(name: str, spec: ExperimentSpec, course: ExperimentState) -> ServedArms:
+def served_arms(name: str, spec: ExperimentSpec, state: ExperimentState) -> ServedArms:
     """Returns the versions and traffic split for a running experiment."""
-    labels, run = labels_of(name, spec), run_of(name, course)
+    labels, run = labels_of(name, spec), run_of(name, state)
     if spec.shadow:
-        arms = ((serving_name(spec.model, SHADOW), SHADOW, course.versions[1]),)
+        arms = ((serving_name(spec.model, SHADOW), SHADOW, state.versions[1]),)
         return ServedArms(arms, Split(spec.model, name, run, shadowed=True))
     # Units below this experiment's range belong to other experiments in the layer, or to none.
-    shares = {CURRENT: course.place} if course.place else {}
-    shares |= dict(zip(labels, course.shares(spec)[-1][1], strict=True))
+    shares = {CURRENT: state.place} if state.place else {}
+    shares |= dict(zip(labels, state.shares(spec)[-1][1], strict=True))
     names = (serving_name(spec.model, label) for label in labels)
-    entries = tuple(zip(names, labels, course.versions, strict=True))
+    entries = tuple(zip(names, labels, state.versions, strict=True))
     layer = f"layer:{spec.layer or name}"
     return ServedArms(entries, Split(spec.model, layer, run, shares, by=spec.by, arm_salt=run))
 
 
 def guardrail_violation(name: str, spec: ExperimentSpec, evidence: Mapping[str, Tally]) -> str:
     """Describes the first arm that fails significantly more than the control, or returns ""."""
-    control, *others = (evidence.get(arm, Tally()) for arm in labels_of(name, spec))
-    for arm, tally in zip(spec.arms[1:], others, strict=True):
-        why = breach(tally, control, spec.abort_if)
-        if why:
-            return f"{arm.name} exceeded a guardrail: {why}"
+    control, *treatments = (evidence.get(arm, Tally()) for arm in labels_of(name, spec))
+    for arm, tally in zip(spec.arms[1:], treatments, strict=True):
+        violation = breach(tally, control, spec.abort_if)
+        if violation:
+            return f"{arm.name} exceeded a guardrail: {violation}"
     return ""
 
 

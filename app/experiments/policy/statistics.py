@@ -1,12 +1,12 @@
-"""The statistics of experiments: effects, p-values and intervals, for one metric or several.
+"""Sequential statistics for experiments: effect sizes, p-values and confidence intervals.
 
-P-values and intervals hold however often one looks at a running experiment. They invert the mixture
-sequential probability ratio test (mSPRT) with a normal mixture (Robbins 1970; Johari, Pekelis and
-Walsh, "Always valid inference"). With variances estimated from the data they hold asymptotically
-(Waudby-Smith et al., "Time-uniform central limit theory and asymptotic confidence sequences").
+P-values and intervals remain valid under continuous monitoring. They invert the mixture sequential
+probability ratio test (mSPRT) with a normal mixture (Robbins 1970; Johari, Pekelis and Walsh,
+"Always valid inference"). With estimated variances, the guarantee is asymptotic (Waudby-Smith et
+al., "Time-uniform central limit theory and asymptotic confidence sequences").
 
-A ``score`` is an estimate divided by its standard error. ``mixture`` is the variance of the mixture
-in units of the data's own, and has to be chosen before the data are seen.
+``score`` is a z-score. ``mixture`` is the mixing variance relative to the data's variance, and must
+be chosen before looking at the data.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tondo.serving.monitoring.drift import chi_square_survival
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 SAMPLE_RATIO_ALPHA = 0.0001
-"""The sample ratio p-value below which arms are not compared. Low enough for daily checks."""
+"""Significance level of the sample ratio mismatch test, set low to allow for daily checks."""
 _PRECISION = 1e-12
 """The minimum standard error relative to the mean. Anything smaller is rounding noise."""
 _ROUNDS = 30
@@ -31,7 +31,7 @@ _ROUNDS = 30
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """The estimated difference of an arm from the control, with its standard error.
+    """An arm's estimated treatment effect and its standard error.
 
     ``units`` is the number of units in both arms, or the number of pairs.
     """
@@ -42,15 +42,15 @@ class Effect:
     units: int
 
     def p_value(self, mixture: float) -> float:
-        """The always-valid p-value of no difference."""
+        """Returns the always-valid p-value for the null hypothesis of no effect."""
         if not self.error:
             return 1.0 if not self.difference else 0.0
         return float(p_values(self.difference / self.error, self.units, mixture))
 
     def interval(self, mixture: float, alpha: float) -> tuple[float, float]:
         """Returns the always-valid confidence interval of the difference."""
-        half = self.error * float(half_width(self.units, mixture, alpha))
-        return self.difference - half, self.difference + half
+        margin = self.error * float(half_width(self.units, mixture, alpha))
+        return self.difference - margin, self.difference + margin
 
 
 def mixture_for(units: int, alpha: float) -> float:
@@ -65,9 +65,9 @@ def mixture_for(units: int, alpha: float) -> float:
 
 
 def p_values(score: Floats | float, units: Floats | float, mixture: float) -> Floats:
-    """The inverse likelihood ratio, at most 1.
+    """Returns always-valid p-values: the inverse likelihood ratio, capped at 1.
 
-    If there is no difference, it ever falls below ``α`` with a probability of at most ``α``.
+    Under the null hypothesis, the probability of ever falling below ``α`` is at most ``α``.
     """
     scale = 1 + units * mixture
     inverse = np.sqrt(scale) * np.exp(-(score**2) / 2 * (1 - 1 / scale))
@@ -77,19 +77,19 @@ def p_values(score: Floats | float, units: Floats | float, mixture: float) -> Fl
 def half_width(units: Floats | float, mixture: float, alpha: float) -> Floats:
     """Returns the interval's half-width in standard errors.
 
-    It excludes zero exactly when the p-value is below ``alpha``.
+    The interval excludes zero exactly when the p-value is below ``alpha``.
     """
     scale = 1 + units * mixture
     return np.asarray(np.sqrt(np.log(scale / alpha**2) / (1 - 1 / scale)))
 
 
 def shared_alpha(p_values: Sequence[float], alpha: float) -> float:
-    """Returns the per-test significance level that controls the false discovery rate.
+    """Returns the per-test significance level that limits the false discovery rate to ``alpha``.
 
-    A p-value at or below it is a discovery of Benjamini and Hochberg's procedure (1995): at most a
-    share ``alpha`` of these is false on average. Intervals of the same level are wrong just as
-    rarely (Benjamini and Yekutieli 2005). Both hold for metrics that depend on each other, since
-    the p-values are inverse likelihood ratios (Wang and Ramdas 2022; Xu, Wang and Ramdas 2022).
+    Uses the Benjamini-Hochberg procedure (1995). Intervals at this level also control the false
+    coverage rate (Benjamini and Yekutieli 2005). Both guarantees hold for correlated metrics,
+    because the p-values are inverse likelihood ratios (Wang and Ramdas 2022; Xu, Wang and Ramdas
+    2022).
     """
     count = len(p_values)
     discoveries = [k for k, p in enumerate(sorted(p_values), 1) if p <= alpha * k / count]
@@ -97,22 +97,22 @@ def shared_alpha(p_values: Sequence[float], alpha: float) -> float:
 
 
 def sample_ratio(units: Sequence[int], shares: Sequence[float]) -> float:
-    """The probability of counts at least this far from the shares, by Pearson's χ² test.
+    """Returns the p-value of Pearson's χ² test for sample ratio mismatch.
 
-    If it is tiny, the assignment or the log is broken, and no comparison of the arms is valid.
+    A very small value indicates broken assignment or logging, which invalidates the experiment.
     """
     total, total_share = sum(units), sum(shares)
     if not total:
         return 1.0
     expected = [total * share / total_share for share in shares]
-    distance = sum((n - m) ** 2 / m for n, m in zip(units, expected, strict=True))
-    return chi_square_survival(distance, len(units) - 1)
+    chi_square = sum((n - m) ** 2 / m for n, m in zip(units, expected, strict=True))
+    return chi_square_survival(chi_square, len(units) - 1)
 
 
 def unit_means(unit: Ints, values: Floats) -> tuple[Ints, Floats]:
     """Returns the units that have values and the mean for each, ignoring NaN.
 
-    The requests of one unit are not independent of each other, whereas units are.
+    Averaging per unit gives independent samples, since requests from one unit are correlated.
     """
     is_valid = ~np.isnan(values)
     units, index = np.unique(unit[is_valid], return_inverse=True)
@@ -120,17 +120,17 @@ def unit_means(unit: Ints, values: Floats) -> tuple[Ints, Floats]:
 
 
 def mean_of(values: Floats, weights: Floats | None = None) -> tuple[float, float]:
-    """The mean of at least two units, and its standard error.
+    """Returns the mean and its standard error. Requires at least two values.
 
-    If the share of an arm has changed, each unit is weighted by the inverse of its share then
-    (self-normalized inverse propensity scoring). Otherwise, an arm that got more units on good days
-    would seem better.
+    If the traffic split changed, pass each unit's inverse assignment probability as ``weights``
+    (self-normalized inverse propensity scoring). Without weights, an arm that received more traffic
+    on good days would look better than it is.
     """
     weights = np.ones(len(values)) if weights is None else weights
     total, count = float(weights.sum()), len(values)
     mean = float(weights @ values) / total
-    spread = float(np.sum((weights * (values - mean)) ** 2)) * count / (count - 1)
-    return mean, max(float(np.sqrt(spread)) / total, _PRECISION * abs(mean))
+    sum_of_squares = float(np.sum((weights * (values - mean)) ** 2)) * count / (count - 1)
+    return mean, max(float(np.sqrt(sum_of_squares)) / total, _PRECISION * abs(mean))
 
 
 def difference(
@@ -146,7 +146,7 @@ def difference(
 def paired_difference(control: Floats, treated: Floats) -> Effect:
     """Compares two versions that scored the same requests, unit by unit.
 
-    What makes a unit easy or hard for both of them cancels out, so that small differences show.
+    Pairing removes between-unit variance, which makes small effects detectable.
     """
     deltas = treated - control
     mean, error = float(np.mean(control)), float(np.std(deltas, ddof=1) / np.sqrt(len(deltas)))
@@ -160,13 +160,13 @@ def apply_cuped(
 
     CUPED (Deng, Xu, Kohavi and Walker 2013): ``y - θ (x - mean x)`` with ``θ = cov(x, y) / var x``
     has the same expected difference, and a variance that is smaller by the squared correlation. NaN
-    is an unknown ``x`` and changes nothing.
+    marks a missing ``x``, and that unit is not adjusted.
     """
     covariate = np.concatenate(before)
     center = np.nanmean(covariate) if not np.isnan(covariate).all() else 0.0
     x0, x1 = (np.where(np.isnan(x), 0.0, x - center) for x in before)
     # Deviations from each arm's own mean, so that the effect does not count as correlation.
     deviations = [(x - x.mean(), y - y.mean()) for x, y in ((x0, control), (x1, treated))]
-    spread = sum(float(x @ x) for x, _ in deviations)
-    slope = sum(float(x @ y) for x, y in deviations) / spread if spread else 0.0
+    sum_of_squares = sum(float(x @ x) for x, _ in deviations)
+    slope = sum(float(x @ y) for x, y in deviations) / sum_of_squares if sum_of_squares else 0.0
     return control - slope * x0, treated - slope * x1

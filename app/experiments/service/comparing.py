@@ -31,10 +31,10 @@ _TIMELINE_POINTS = 24
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """One metric of an arm, compared with the control.
+    """An arm compared with the control on a single metric.
 
-    The true difference is between ``low`` and ``high``, unless there are too few ``units`` to say.
-    ``verdict`` is for the metric alone.
+    ``low`` and ``high`` are the confidence bounds, or None if the sample is too small. ``verdict``
+    applies to this metric only.
     """
 
     metric: str
@@ -79,7 +79,7 @@ class ArmAssessment:
 
 @dataclass(frozen=True, slots=True)
 class ArmPair:
-    """The values of one metric in the control and in another arm, of all units or a segment."""
+    """A metric's per-unit values in the control and a treatment arm, optionally for a segment."""
 
     metric: MetricSpec
     arm: str
@@ -115,74 +115,74 @@ def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
 
 
 def _effect_of(pair: ArmPair, paired: bool) -> Effect | None:
-    """The difference from the control, or None if an arm has too few units."""
+    """Estimates the treatment effect, or returns None if either arm has too few units."""
     control, treated = pair.control, pair.treated
     if paired:
         _, left, right = np.intersect1d(control.unit, treated.unit, True, return_indices=True)
-        enough = len(left) >= MIN_UNITS
-        return paired_difference(control.value[left], treated.value[right]) if enough else None
+        has_enough = len(left) >= MIN_UNITS
+        return paired_difference(control.value[left], treated.value[right]) if has_enough else None
     if min(pair.units) < MIN_UNITS:
         return None
     weights = (control.weight, treated.weight)
-    plain = difference(control.value, treated.value, weights)
+    unadjusted = difference(control.value, treated.value, weights)
     if control.before is None or treated.before is None:
-        return plain
+        return unadjusted
     before = (control.before, treated.before)
     effect = difference(*apply_cuped(control.value, treated.value, before), weights)
-    return replace(effect, control=plain.control)
+    return replace(effect, control=unadjusted.control)
 
 
 def differed_before(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> Iterator[ArmPair]:
     """Yields the pairs that already differed before the experiment (an A/A check)."""
     mixture = mixture_for(spec.units, AA_TEST_ALPHA)
     for pair in pairs:
-        earlier = replace(
+        baseline = replace(
             pair,
             control=_pre_experiment_values(pair.control),
             treated=_pre_experiment_values(pair.treated),
         )
-        effect = _effect_of(earlier, paired=False)
+        effect = _effect_of(baseline, paired=False)
         if effect is not None and effect.p_value(mixture) < AA_TEST_ALPHA:
             yield pair
 
 
-def _pre_experiment_values(measured: UnitValues) -> UnitValues:
-    """The units whose value before the experiment is known, with that value."""
-    if measured.before is None:
-        return measured.take(np.empty(0, np.int64))
-    earlier = replace(measured, value=measured.before, before=None)
-    return earlier.take(~np.isnan(measured.before))
+def _pre_experiment_values(values: UnitValues) -> UnitValues:
+    """Returns the pre-experiment values, omitting units that have none."""
+    if values.before is None:
+        return values.take(np.empty(0, np.int64))
+    baseline = replace(values, value=values.before, before=None)
+    return baseline.take(~np.isnan(values.before))
 
 
 def effect_timeline(
     pair: ArmPair, spec: ExperimentSpec, level: float
 ) -> list[tuple[int, float, float, float]]:
-    """The difference and its interval as they were at earlier times (UTC µs)."""
+    """Returns the effect over time as (timestamp in UTC µs, difference, low, high) tuples."""
     mixture = mixture_for(spec.units, spec.alpha)
     times = np.concatenate([pair.control.known, pair.treated.known])
     if not len(times):
         return []
     points = []
-    for moment in np.unique(
+    for timestamp in np.unique(
         np.linspace(times.min(), times.max(), _TIMELINE_POINTS).astype(np.int64)
     ):
-        effect = _effect_of(pair.until(moment), spec.shadow)
+        effect = _effect_of(pair.until(timestamp), spec.shadow)
         if effect is not None:
             low, high = effect.interval(mixture, level)
-            points.append((int(moment), effect.difference, low, high))
+            points.append((int(timestamp), effect.difference, low, high))
     return points
 
 
-def _judge(pair: ArmPair, effect: Effect | None, mixture: float, level: float) -> Comparison:
-    plain = Comparison(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
+def _judge(pair: ArmPair, effect: Effect | None, mixture: float, alpha: float) -> Comparison:
+    comparison = Comparison(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
     if effect is None:
-        return plain
-    low, high = effect.interval(mixture, level)
+        return comparison
+    low, high = effect.interval(mixture, alpha)
     verdict = OPEN
     if low > 0 or high < 0:
         verdict = BETTER if (low > 0) == (pair.metric.better == "higher") else WORSE
     return replace(
-        plain,
+        comparison,
         control=effect.control,
         difference=effect.difference,
         low=low,
@@ -193,7 +193,7 @@ def _judge(pair: ArmPair, effect: Effect | None, mixture: float, level: float) -
 
 
 def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAssessment:
-    """Judges an arm by its first metric, unless another one got worse."""
+    """Assesses an arm on the primary metric. A regression in any metric makes the arm worse."""
     primary, *others = comparisons
     regressions = [each for each in comparisons if each.verdict == WORSE]
     if primary.low is None:
@@ -206,8 +206,10 @@ def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAsse
             arm, OPEN, f"No difference found yet: with {arm}, {_describe_interval(primary)}."
         )
     if primary.verdict == BETTER and not regressions:
-        rest = ", and no other metric is known to be worse" if others else ""
-        return ArmAssessment(arm, BETTER, f"{arm} is better: {_describe_interval(primary)}{rest}.")
+        suffix = ", and no other metric is known to be worse" if others else ""
+        return ArmAssessment(
+            arm, BETTER, f"{arm} is better: {_describe_interval(primary)}{suffix}."
+        )
     return ArmAssessment(
         arm, WORSE, f"{arm} is worse: {'; '.join(map(_describe_interval, regressions))}."
     )

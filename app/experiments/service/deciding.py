@@ -41,35 +41,43 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
     if not reason.strip():
         raise BadInput("a decision needs a reason for the audit log", "Add --reason TEXT.")
     with platform.catalog() as catalog:
-        stored = catalog.get("Experiment", name)
-        spec, position = ExperimentSpec.model_validate(stored.resource.spec), catalog.position()
-        deployment, served = deployment_of(spec.model, catalog.list("Deployment"))
-    arms, course = [each.name for each in spec.arms], current_experiment_state(stored)
+        experiment = catalog.get("Experiment", name)
+        spec, position = ExperimentSpec.model_validate(experiment.resource.spec), catalog.position()
+        deployment, deployment_spec = deployment_of(spec.model, catalog.list("Deployment"))
+    arms, state = [each.name for each in spec.arms], current_experiment_state(experiment)
     if arm not in arms:
         raise BadInput(f"{name} has no arm {arm!r}", did_you_mean(arm, arms, "arms"))
-    if not course.began:
+    if not state.began:
         raise Conflict(
             f"Experiment/{name} has not started", f"See why: tondo why Experiment/{name}"
         )
     index = arms.index(arm)
     if spec.arms[index].version is None:
         with platform.gallery() as gallery:
-            version = gallery.get(served.family, served.reference).version
+            version = gallery.get(deployment_spec.family, deployment_spec.reference).version
     else:
-        version = course.versions[index].version
-        why = f"Experiment/{name}: {reason}"
-        if isinstance(served.reference, str):
-            move_alias(platform, f"{served.family}:{version}", served.reference, why, _COMMAND)
-        elif served.reference != version:
+        version = state.versions[index].version
+        message = f"Experiment/{name}: {reason}"
+        if isinstance(deployment_spec.reference, str):
+            move_alias(
+                platform,
+                f"{deployment_spec.family}:{version}",
+                deployment_spec.reference,
+                message,
+                _COMMAND,
+            )
+        elif deployment_spec.reference != version:
             spec_data = {**deployment.resource.spec, "version": version}
             arguments = apply_arguments([replace(deployment.resource, spec=spec_data)], [])
-            metadata = {"actor": whoami(), "planned_at": position, "reason": why}
+            metadata = {"actor": whoami(), "planned_at": position, "reason": message}
             with control(platform, _COMMAND) as commands:
                 commands.ask("apply", {**arguments, **metadata})
-    why = f"decided for {arm} (version {version}): {reason}"
+    message = f"decided for {arm} (version {version}): {reason}"
     data = {"order": "decide", "experiment": name, "arm": arm, "version": version, "reason": reason}
     with control(platform, _COMMAND) as commands:
-        commands.ask("end_experiment", {"name": name, "why": why, "data": data, "actor": whoami()})
+        commands.ask(
+            "end_experiment", {"name": name, "why": message, "data": data, "actor": whoami()}
+        )
     return {
         "experiment": name,
         "arm": arm,
@@ -82,11 +90,11 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
 def adapt(platform: Platform, name: str) -> AdaptedExperiment:
     """Allocates traffic by each arm's probability of being best on the primary metric.
 
-    Nothing changes while an arm has few units. Raises Conflict if the assignment is broken.
+    Does nothing until every arm has enough units. Raises Conflict if the assignment is invalid.
     """
-    adapted = _adapt(platform, name)
+    result = _adapt(platform, name)
     clear_record(platform.home, "experiment", platform.called("Experiment", name))
-    return adapted
+    return result
 
 
 def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
@@ -100,7 +108,7 @@ def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
     try:
         exposures = study.exposures(platform.lake())
     except NotFound:
-        if entry_point.is_background:  # an experiment without requests deserves no alert
+        if entry_point.is_background:  # do not alert just because there is no traffic yet
             return unchanged
         raise
     problem = why_broken(study, exposures, units_by_arm(study, exposures))
@@ -113,12 +121,18 @@ def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
     means, errors = np.array([mean_of(each.value, each.weight) for each in values]).T
     best = best_probabilities(means if metric.better == "higher" else -means, errors)
     new_shares = (adapted_shares(best) * sum(shares)).tolist()
-    chances = dict(zip(arms, best.tolist(), strict=True))
-    why = ", ".join(f"{arm} is best with a probability of {p:.0%}" for arm, p in chances.items())
+    probabilities = dict(zip(arms, best.tolist(), strict=True))
+    reason = ", ".join(
+        f"{arm} is best with a probability of {p:.0%}" for arm, p in probabilities.items()
+    )
     with control(platform, "tondo experiment") as commands:
-        arguments = {"name": name, "shares": new_shares, "why": why, "actor": whoami()}
+        arguments = {"name": name, "shares": new_shares, "why": reason, "actor": whoami()}
         commands.ask("adapt_experiment", arguments)
-    return {"experiment": name, "shares": dict(zip(arms, new_shares, strict=True)), "best": chances}
+    return {
+        "experiment": name,
+        "shares": dict(zip(arms, new_shares, strict=True)),
+        "best": probabilities,
+    }
 
 
 def best_probabilities(means: Floats, errors: Floats) -> Floats:

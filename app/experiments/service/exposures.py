@@ -1,4 +1,4 @@
-"""Reads from the prediction log which units were exposed to which arm."""
+"""Extracts experiment exposures from the prediction log."""
 
 from __future__ import annotations
 
@@ -58,19 +58,19 @@ def exposures(
     """Builds exposures from the log rows that have a unit. ``arms`` must list every logged arm."""
     keys = [unit_keys(spine_of(log, plan), types) for log in logs]
     logs = [log.filter(pc.is_valid(key)) for log, key in zip(logs, keys, strict=True)]
-    coded = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()
-    unit = np.asarray(coded.indices, dtype=np.int64)
+    encoded_keys = pa.concat_arrays([key.drop_null() for key in keys]).dictionary_encode()
+    unit = np.asarray(encoded_keys.indices, dtype=np.int64)
     arm = _concat_ints([pc.index_in(log.column("arm"), pa.array(arms)) for log in logs])
     at = _concat_ints([log.column("at").cast(pa.int64()) for log in logs])
     order = np.lexsort((at, unit))
     starts = np.unique(unit[order], return_index=True)[1]
     low, high = (each.reduceat(arm[order], starts) for each in (np.minimum, np.maximum))
     assigned = arm[order[starts]] if may_change else np.where(low == high, low, -1)
-    return Exposures(tuple(logs), coded.dictionary, unit, arm, at, order[starts], assigned)
+    return Exposures(tuple(logs), encoded_keys.dictionary, unit, arm, at, order[starts], assigned)
 
 
 def unit_types(by: Sequence[str], plan: ServicePlan) -> dict[str, str]:
-    """The columns that identify a unit, with their types. Raises BadInput for an unknown one."""
+    """Returns the types of the unit key columns. Raises BadInput for an unknown column."""
     columns = {**plan.key_columns, **plan.request_columns}
     for name in by:
         if name not in columns:
@@ -81,9 +81,9 @@ def unit_types(by: Sequence[str], plan: ServicePlan) -> dict[str, str]:
 
 def unit_keys(rows: pa.Table, types: Mapping[str, str]) -> pa.Array:
     """Returns each row's unit key as a string, or null if any of its values is null."""
-    typed = (rows.column(name).cast(to_arrow(kind)) for name, kind in types.items())
-    texts = [column.cast(pa.string()).combine_chunks() for column in typed]
-    return pc.binary_join_element_wise(*texts, _KEY_SEPARATOR)
+    columns = (rows.column(name).cast(to_arrow(kind)) for name, kind in types.items())
+    strings = [column.cast(pa.string()).combine_chunks() for column in columns]
+    return pc.binary_join_element_wise(*strings, _KEY_SEPARATOR)
 
 
 def _concat_ints(columns: Sequence[pa.ChunkedArray]) -> Ints:
@@ -102,12 +102,14 @@ def scored_by_both(logs: Sequence[pa.Table], version: int) -> list[pa.Table]:
         pc.and_(pc.equal(log.column("arm"), SHADOW), pc.equal(log.column("version"), version))
         for log in logs
     ]
-    answered, scored = _filter_values(ids, current), _filter_values(ids, shadow)
-    both = [pc.and_(pc.is_in(each, answered), pc.is_in(each, scored)) for each in ids]
-    cut = _filter_values(requests, [pc.and_not(*each) for each in zip(current, both, strict=True)])
+    current_ids, shadow_ids = _filter_values(ids, current), _filter_values(ids, shadow)
+    in_both = [pc.and_(pc.is_in(each, current_ids), pc.is_in(each, shadow_ids)) for each in ids]
+    truncated_requests = _filter_values(
+        requests, [pc.and_not(*each) for each in zip(current, in_both, strict=True)]
+    )
     arms = [pc.or_(*each) for each in zip(current, shadow, strict=True)]
-    rows = [log.filter(pc.and_(*masks)) for log, *masks in zip(logs, both, arms, strict=True)]
-    return [_without_totals(log, cut) for log in rows if log.num_rows]
+    rows = [log.filter(pc.and_(*masks)) for log, *masks in zip(logs, in_both, arms, strict=True)]
+    return [_without_totals(log, truncated_requests) for log in rows if log.num_rows]
 
 
 def _without_totals(log: pa.Table, requests: pa.Array) -> pa.Table:
@@ -123,8 +125,8 @@ def _without_totals(log: pa.Table, requests: pa.Array) -> pa.Table:
 def _filter_values(
     columns: Sequence[pa.ChunkedArray], masks: Sequence[pa.ChunkedArray]
 ) -> pa.Array:
-    """The values of all columns where their masks are true."""
-    chosen = (column.filter(mask) for column, mask in zip(columns, masks, strict=True))
+    """Filters each column by its mask and concatenates the results."""
+    filtered_columns = (column.filter(mask) for column, mask in zip(columns, masks, strict=True))
     return pa.chunked_array(
-        [c for each in chosen for c in each.chunks], pa.string()
+        [c for each in filtered_columns for c in each.chunks], pa.string()
     ).combine_chunks()

@@ -1,4 +1,4 @@
-"""The metrics of an experiment: one value for each unit."""
+"""Computes per-unit metric values for an experiment."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
 
 
 LabeledRows = tuple[Answer, Ints, Outcomes]
-"""Log rows with a known outcome, as output type, row indices and outcomes."""
+"""Labeled log rows, as an (output type, row indices, outcomes) tuple."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -96,21 +96,21 @@ def table_metric_values(
     exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str], now: int
 ) -> UnitValues:
     """Computes each unit's metric from a lake table, before and after its first exposure."""
-    unit, at, values = _events(exposures, metric, lake, types)
-    ends = exposures.since + metric.within
-    complete = np.flatnonzero(ends <= now)
-    age = at - exposures.since[unit]
+    unit, timestamps, values = _events(exposures, metric, lake, types)
+    window_ends = exposures.since + metric.within
+    complete = np.flatnonzero(window_ends <= now)
+    age = timestamps - exposures.since[unit]
     value, before = (
-        _per_unit(metric, unit[rows], values[rows], len(ends))[complete]
+        _per_unit(metric, unit[rows], values[rows], len(window_ends))[complete]
         for rows in ((age >= 0) & (age < metric.within), (age < 0) & (age >= -metric.within))
     )
-    return UnitValues(complete, value, ends[complete], before).take(~np.isnan(value))
+    return UnitValues(complete, value, window_ends[complete], before).take(~np.isnan(value))
 
 
 def _events(
     exposures: Exposures, metric: MetricSpec, lake: Lake, types: Mapping[str, str]
 ) -> tuple[Ints, Ints, Floats]:
-    """The unit, time and value of each row about a unit of the experiment."""
+    """Returns the unit index, timestamp and value of each metric event for exposed units."""
     names = lake.describe(metric.table).schema.names
     columns = list(dict.fromkeys(filter(None, [*types, metric.time, metric.column])))
     for name in columns:
@@ -124,20 +124,20 @@ def _events(
     values = np.ones(rows.num_rows)
     if metric.column:
         values = np.asarray(pc.cast(rows.column(metric.column), pa.float64()), dtype=np.float64)
-    at = np.asarray(rows.column(metric.time).cast(pa.int64()), dtype=np.int64)
-    return np.asarray(unit, dtype=np.int64), at, values
+    timestamps = np.asarray(rows.column(metric.time).cast(pa.int64()), dtype=np.int64)
+    return np.asarray(unit, dtype=np.int64), timestamps, values
 
 
-def _per_unit(metric: MetricSpec, unit: Ints, values: Floats, units: int) -> Floats:
+def _per_unit(metric: MetricSpec, unit: Ints, values: Floats, unit_count: int) -> Floats:
     is_valid = ~np.isnan(values)
     unit, values = unit[is_valid], values[is_valid]
-    rows = np.bincount(unit, minlength=units).astype(np.float64)
+    row_counts = np.bincount(unit, minlength=unit_count).astype(np.float64)
     if metric.per_unit == "any":
-        return (rows > 0).astype(np.float64)
-    total = np.bincount(unit, values, minlength=units).astype(np.float64)
+        return (row_counts > 0).astype(np.float64)
+    total = np.bincount(unit, values, minlength=unit_count).astype(np.float64)
     if metric.per_unit == "sum":
         return total
-    return np.where(rows > 0, total / np.maximum(rows, 1), np.nan)
+    return np.where(row_counts > 0, total / np.maximum(row_counts, 1), np.nan)
 
 
 def _in_complete_window(

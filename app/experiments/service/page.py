@@ -59,20 +59,20 @@ def _with_bars(
 
 
 def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
-    """Yields a chart per arm of the difference in the primary metric over time."""
+    """Yields one chart per arm, showing its effect on the primary metric over time."""
     start = parse_time(report["from"])
-    for arm, course in report["course"].items():
-        if len(course) < 2:
+    for arm, timeline in report["course"].items():
+        if len(timeline) < 2:
             continue
-        days = [(moment - start) / DAY for moment, *_ in course]
-        _, *columns = zip(*course, strict=True)
-        middle, low, high = ([*zip(days, values, strict=True)] for values in columns)
+        days = [(timestamp - start) / DAY for timestamp, *_ in timeline]
+        _, *columns = zip(*timeline, strict=True)
+        estimate, low, high = ([*zip(days, values, strict=True)] for values in columns)
         yield Chart(
             f"{metric}: {arm} compared with the control",
             Axis("days since the first prediction", 0.0, days[-1]),
             fit_axis("difference", [0.0, *(y for _, y in low), *(y for _, y in high)]),
             [
-                Series("difference", middle),
+                Series("difference", estimate),
                 Series("confidence interval", [*low, *reversed(high)], "reference"),
             ],
             "The difference is significant once the dashed interval excludes zero.",

@@ -52,10 +52,11 @@ def report(
     until: int | None = None,
     segment: str = "",
 ) -> ExperimentReport:
-    """Checks the assignment, and compares the arms if it is sound.
+    """Validates the traffic assignment and, if it is valid, compares the arms.
 
-    Uses the data until a time (UTC µs), by default now. ``segment`` is a key or request field whose
-    most frequent values are compared as well. Raises NotFound if nothing is logged yet.
+    ``until`` is the data cutoff (UTC µs) and defaults to now. ``segment`` is a key or request field
+    to break the results down by, using its most frequent values. Raises NotFound if no predictions
+    have been logged yet.
     """
     study = study_of(platform, name, until)
     types = unit_types([segment], study.plan) if segment else {}
@@ -67,7 +68,7 @@ def report(
     if not problem:
         advance("measure", 1, 3)
         pairs = list(_pairs(platform, study, exposures))
-        # The A/A check: arms that were not alike before the experiment.
+        # The A/A check: detect arms that already differed before the experiment.
         imbalances = [f"{p.metric.name} of {p.arm}" for p in differed_before(pairs, study.spec)]
         if imbalances:
             names = f"{' and '.join(imbalances)} already differed from {study.control}"
@@ -88,8 +89,8 @@ def report(
         result["decisions"] = [ArmAssessment(arm, BROKEN, problem).data() for arm in study.others]
         return result
     advance("compare", 2, 3)
-    parts = _segments(study, exposures, types) if segment else ()
-    return _with_comparisons(result, study, pairs, list(parts))
+    segments = _segments(study, exposures, types) if segment else ()
+    return _with_comparisons(result, study, pairs, list(segments))
 
 
 def _arms(study: Study, exposures: Exposures, units: Sequence[int]) -> Iterator[ExperimentArm]:
@@ -101,10 +102,10 @@ def _arms(study: Study, exposures: Exposures, units: Sequence[int]) -> Iterator[
 
 
 def _pairs(platform: Platform, study: Study, exposures: Exposures) -> Iterator[ArmPair]:
-    """The values of each metric in each arm, beside those of the control."""
+    """Yields a control-treatment pair for each metric and treatment arm."""
     for metric in study.spec.metrics:
-        control, *others = measure_arms(platform, study, exposures, metric)
-        for arm, treated in zip(study.others, others, strict=True):
+        control, *treatments = measure_arms(platform, study, exposures, metric)
+        for arm, treated in zip(study.others, treatments, strict=True):
             yield ArmPair(metric, arm, control, treated)
 
 
@@ -150,22 +151,24 @@ def _with_comparisons(
     result: ExperimentReport,
     study: Study,
     pairs: Sequence[ArmPair],
-    parts: Sequence[tuple[str, Ints]],
+    segment_units: Sequence[tuple[str, Ints]],
 ) -> ExperimentReport:
     metrics = compare(pairs, study.spec)
-    first = study.spec.metrics[0].name
-    level = shared_alpha([m.p_value for m in metrics if m.p_value is not None], study.spec.alpha)
+    primary_metric = study.spec.metrics[0].name
+    alpha = shared_alpha([m.p_value for m in metrics if m.p_value is not None], study.spec.alpha)
     decisions = [
         decide(arm, study.control, [m for m in metrics if m.arm == arm]) for arm in study.others
     ]
-    segments = compare([pair.of(*part) for part in parts for pair in pairs], study.spec)
+    segments = compare([pair.of(*part) for part in segment_units for pair in pairs], study.spec)
     return {
         **result,
         "decisions": [decision.data() for decision in decisions],
         "metrics": [each.data() for each in metrics],
         "segments": [each.data() for each in segments],
         "course": {
-            p.arm: effect_timeline(p, study.spec, level) for p in pairs if p.metric.name == first
+            p.arm: effect_timeline(p, study.spec, alpha)
+            for p in pairs
+            if p.metric.name == primary_metric
         },
     }
 
@@ -178,11 +181,11 @@ def _segments(
     values = pa.concat_arrays(
         [unit_keys(spine_of(log, study.plan), types) for log in exposures.logs]
     )
-    coded = values.take(pa.array(exposures.first)).dictionary_encode()
-    codes = np.asarray(coded.indices.fill_null(-1), dtype=np.int64)
-    count = np.bincount(codes[codes >= 0], minlength=len(coded.dictionary))
+    encoded_values = values.take(pa.array(exposures.first)).dictionary_encode()
+    codes = np.asarray(encoded_values.indices.fill_null(-1), dtype=np.int64)
+    count = np.bincount(codes[codes >= 0], minlength=len(encoded_values.dictionary))
     for code in np.argsort(-count, kind="stable")[:_MAX_SEGMENTS].tolist():
-        yield f"{name}={coded.dictionary[code]}", np.flatnonzero(codes == code)
+        yield f"{name}={encoded_values.dictionary[code]}", np.flatnonzero(codes == code)
 
 
 def units_by_arm(study: Study, exposures: Exposures) -> list[int]:
@@ -194,7 +197,7 @@ def units_by_arm(study: Study, exposures: Exposures) -> list[int]:
 
 
 def ratio_of(study: Study, exposures: Exposures, units: Sequence[int]) -> float | None:
-    """The p-value of the sample ratio; a shadow has none."""
+    """Returns the sample ratio mismatch p-value, or None for a shadow experiment."""
     if study.spec.shadow:
         return None
     return sample_ratio(units, study.shares(exposures.since).sum(axis=0).tolist())
@@ -202,17 +205,17 @@ def ratio_of(study: Study, exposures: Exposures, units: Sequence[int]) -> float 
 
 def why_broken(study: Study, exposures: Exposures, units: Sequence[int]) -> str:
     """Returns why the arms cannot be compared, or "" if they can."""
-    ratio = ratio_of(study, exposures, units)
-    if ratio is None:
+    p_value = ratio_of(study, exposures, units)
+    if p_value is None:
         return ""
-    mixed = float(np.mean(exposures.assigned < 0))
-    if mixed > _MAX_MIXED_FRACTION:
-        return f"The assignment is broken: several arms served {mixed:.1%} of the units."
-    if ratio < SAMPLE_RATIO_ALPHA:
+    mixed_fraction = float(np.mean(exposures.assigned < 0))
+    if mixed_fraction > _MAX_MIXED_FRACTION:
+        return f"The assignment is broken: several arms served {mixed_fraction:.1%} of the units."
+    if p_value < SAMPLE_RATIO_ALPHA:
         arms = zip(study.spec.arms, units, strict=True)
         counts = ", ".join(f"{arm.name} has {count:,} units" for arm, count in arms)
         return (
-            f"The assignment is broken: {counts}, which does not fit their shares. Units are "
-            "missing in an arm, so the arms cannot be compared."
+            f"The assignment is broken: {counts}, which does not match the traffic split. Units "
+            "are missing from an arm, so the arms cannot be compared."
         )
     return ""

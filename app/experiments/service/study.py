@@ -1,4 +1,4 @@
-"""An experiment with everything that is needed to evaluate it."""
+"""Loads the context needed to analyze an experiment."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _LOG_COLUMNS = (
 class Study:
     """An experiment with its model's feature plan, its history, and the analysis cutoff ``now``.
 
-    Times are UTC µs. The ``model`` is known if a metric needs it.
+    Timestamps are in UTC µs. ``model`` is loaded only if a metric requires it.
     """
 
     name: str
@@ -51,12 +51,12 @@ class Study:
 
     @property
     def control(self) -> str:
-        """The name of the first arm."""
+        """The name of the control arm."""
         return self.spec.arms[0].name
 
     @property
     def others(self) -> tuple[str, ...]:
-        """The names of the other arms."""
+        """The names of the treatment arms."""
         return tuple(arm.name for arm in self.spec.arms[1:])
 
     @property
@@ -71,7 +71,7 @@ class Study:
         return np.array(shares)[np.maximum(index, 0)]
 
     def keeps_arms(self, since: Ints, until: Ints) -> npt.NDArray[np.bool_]:
-        """Whether the shares stayed the same between two times. If not, units changed their arm."""
+        """Returns a mask of the intervals during which the traffic split did not change."""
         changes = np.array([time for time, _ in self.course.adapted])
         before = np.searchsorted(changes, since, side="right")
         return np.asarray(before == np.searchsorted(changes, until))
@@ -96,41 +96,43 @@ class Study:
 
 
 def study_of(platform: Platform, name: str, until: int | None) -> Study:
-    """An experiment as of a time, by default now.
+    """Loads an experiment for analysis, with ``until`` (default: now) as the cutoff.
 
-    Raises NotFound if it has not begun, or if its model is gone.
+    Raises NotFound if the experiment has not started or its model no longer exists.
     """
     with platform.catalog() as catalog:
-        stored = catalog.get("Experiment", name)
-        spec, course = (
-            ExperimentSpec.model_validate(stored.resource.spec),
-            current_experiment_state(stored),
+        experiment = catalog.get("Experiment", name)
+        spec, state = (
+            ExperimentSpec.model_validate(experiment.resource.spec),
+            current_experiment_state(experiment),
         )
-        served = deployment_of(spec.model, catalog.list("Deployment"))[1]
-        service = catalog.get("ModelFamily", served.family).resource.spec["service"]
-    if not course.began:
+        deployment = deployment_of(spec.model, catalog.list("Deployment"))[1]
+        service = catalog.get("ModelFamily", deployment.family).resource.spec["service"]
+    if not state.began:
         raise _no_predictions_error(name)
     library, now = platform.library(), platform.clock.now()
-    times = {source.table: source.event_time for source in library.sources()}
+    time_columns = {source.table: source.event_time for source in library.sources()}
     needs_model = any(
         not metric.table and metric.name not in LOG_METRICS for metric in spec.metrics
     )
     model = (
-        load_project_model(platform, model_file(platform, served.family)) if needs_model else None
+        load_project_model(platform, model_file(platform, deployment.family))
+        if needs_model
+        else None
     )
-    kind = EMBEDDING if served.part else model.answer_kind if model else ""
-    metrics = tuple(_fill_defaults(metric, times, kind) for metric in spec.metrics)
-    if served.part:  # a part's feature plan is stored only in its package
-        digest = course.versions[0].digest
+    kind = EMBEDDING if deployment.part else model.answer_kind if model else ""
+    metrics = tuple(_fill_defaults(metric, time_columns, kind) for metric in spec.metrics)
+    if deployment.part:  # a part's feature plan is stored only in its package
+        digest = state.versions[0].digest
         plan = load_package(platform.artifacts().path(digest), digest).plan
     else:
         plan = resolve(library, service)
     return Study(
         name,
         spec.model_copy(update={"metrics": metrics}),
-        served.family,
+        deployment.family,
         plan,
-        course,
+        state,
         now if until is None else min(until, now),
         model,
     )
@@ -143,8 +145,8 @@ def _no_predictions_error(name: str) -> NotFound:
     )
 
 
-def _fill_defaults(metric: MetricSpec, times: Mapping[str, str], kind: str) -> MetricSpec:
-    """Fills in a table metric's time column, or whether higher is better for other metrics.
+def _fill_defaults(metric: MetricSpec, time_columns: Mapping[str, str], kind: str) -> MetricSpec:
+    """Fills in the time column for table metrics, and the direction for all other metrics.
 
     ``kind`` is the model's output kind.
     """
@@ -155,9 +157,9 @@ def _fill_defaults(metric: MetricSpec, times: Mapping[str, str], kind: str) -> M
         )
     if metric.time:
         return metric
-    if metric.table not in times:
+    if metric.table not in time_columns:
         raise BadInput(
             f"no source defines the time column of table {metric.table}",
             f"Set 'time' in the metric {metric.name!r}.",
         )
-    return metric.model_copy(update={"time": times[metric.table]})
+    return metric.model_copy(update={"time": time_columns[metric.table]})

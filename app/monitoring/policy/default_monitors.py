@@ -1,4 +1,4 @@
-"""Pure functions that give each unmonitored deployed model a default monitor."""
+"""Pure functions that plan default monitors for unmonitored deployments."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _SUFFIX = ".served"
 
 
 def default_name(deployment: str) -> str:
-    """The name of a deployment's default monitor."""
+    """Returns the name of a deployment's default monitor."""
     return f"{deployment}{_SUFFIX}"
 
 
 def monitors_to_change(
     deployments: Iterable[Resource], monitors: Sequence[StoredResource]
 ) -> list[Put | Delete]:
-    """Returns the changes that leave one default monitor per deployed version or alias.
+    """Plans the changes needed to have one default monitor per deployed version or alias.
 
     Default monitors use the replicas' histograms, so they are cheap. A declared monitor watches the
     champion, and replaces only the champion's default monitor.

@@ -18,9 +18,9 @@ _MAX_CHECK_AGE = 30 * DAY
 class DeploymentFacts:
     """A deployment's tier, safeguards and monitoring results.
 
-    ``monitors`` has the phase of each monitor of its family. ``checked`` is when its features were
-    last compared with the lake (UTC µs), and how many values differed. ``spent`` is the used share
-    of its error budget, if there were enough requests.
+    ``monitors`` maps the family's monitors to their phases. ``checked`` is the timestamp (UTC µs)
+    and mismatch count of the last feature consistency check. ``spent`` is the fraction of the error
+    budget consumed, or None if there were too few requests.
     """
 
     tier: int
@@ -51,15 +51,15 @@ def score(findings: Sequence[Finding]) -> float:
 
 
 def examine(
-    version: ModelVersion, owner: str, held: str, is_rebuildable: bool, now: int
+    version: ModelVersion, owner: str, gate_failure: str, is_rebuildable: bool, now: int
 ) -> Iterator[Finding]:
-    """Yields the findings for a model version. ``held`` is why it failed its gates, if it did."""
+    """Yields a model version's health findings. ``gate_failure`` describes any failed gate."""
     yield Finding("owner", bool(owner), owner or "it has no owner", "Set the owner of its project.")
     primary, name = version.primary, version.primary_metric
     text = "it has no test metric" if primary is None else f"{name} {primary:.4g} on test rows"
-    yield Finding("evaluation", primary is not None, text, "Train it with a test period.")
-    passed = held or "it passed its training gates"
-    yield Finding("gates", not held, passed, "Train a better version.")
+    yield Finding("evaluation", primary is not None, text, "Retrain the model with a test period.")
+    gate_summary = gate_failure or "it passed its training gates"
+    yield Finding("gates", not gate_failure, gate_summary, "Train a version that passes the gates.")
     if not version.lineage.origin:
         lineage = version.lineage
         is_clean = bool(lineage.commit) and not lineage.dirty
@@ -78,35 +78,40 @@ def examine(
 
 
 def examine_deployment(
-    deployed: DeploymentFacts, family: str, service: str, now: int
+    facts: DeploymentFacts, family: str, service: str, now: int
 ) -> Iterator[Finding]:
     """Yields the findings for a model's deployment."""
-    phases = deployed.monitors
-    bad = ", ".join(f"Monitor/{n} is {p}" for n, p in phases.items() if p in ("Drifted", "Stale"))
+    phases = facts.monitors
+    problems = ", ".join(
+        f"Monitor/{n} is {p}" for n, p in phases.items() if p in ("Drifted", "Stale")
+    )
     unchecked = ", ".join(
         f"Monitor/{n} was not checked" for n, p in phases.items() if p != "Steady"
     )
     if not phases:
-        yield Finding("drift", False, "no monitor watches it", f"Add a Monitor for {family}.")
+        yield Finding("drift", False, "no monitor is configured", f"Add a Monitor for {family}.")
     else:
         yield Finding(
-            "drift", not (bad or unchecked), bad or unchecked or "no drift", "Run tondo why."
+            "drift",
+            not (problems or unchecked),
+            problems or unchecked or "no drift",
+            "Run tondo why.",
         )
-    at, different = deployed.checked or (0, 0)
-    is_recent = at >= now - _MAX_CHECK_AGE
-    text = f"{different} served features differed" if different else "served features are correct"
+    checked_at, mismatches = facts.checked or (0, 0)
+    is_recent = checked_at >= now - _MAX_CHECK_AGE
+    text = f"{mismatches} served features differed" if mismatches else "served features are correct"
     yield Finding(
         "features",
-        is_recent and not different,
+        is_recent and not mismatches,
         text if is_recent else "its served features have not been checked in the last 30 days",
         f"Run tondo features check {service}",
     )
-    if deployed.spent is not None:
-        left = max(1 - deployed.spent, 0.0)
-        text = f"{left:.0%} of the error budget is left"
-        yield Finding("promise", left > 0, text, "Run tondo slo.")
-    if deployed.tier in FROZEN_TIERS:
-        safeguards = {"rollout": deployed.has_rollout, "fallback": deployed.has_fallback}
+    if facts.spent is not None:
+        remaining = max(1 - facts.spent, 0.0)
+        text = f"{remaining:.0%} of the error budget is left"
+        yield Finding("promise", remaining > 0, text, "Run tondo slo.")
+    if facts.tier in FROZEN_TIERS:
+        safeguards = {"rollout": facts.has_rollout, "fallback": facts.has_fallback}
         missing = " and no ".join(name for name, is_set in safeguards.items() if not is_set)
         text = f"it has no {missing}" if missing else "it has a rollout and a fallback"
         yield Finding(

@@ -1,4 +1,4 @@
-"""Decides whether to retrain, and gives the reason: a pure function."""
+"""Pure functions that decide whether drift should trigger retraining."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from tondo.features.durations import DAY, HOUR, days
 
 WATCHING, ACTED, WAITED = "Watching", "Acted", "Waited"
-"""The phase of a rule, and its conditions: what it did last, and why it last did nothing."""
+"""A rule's phase, and the conditions that record its last action and last skipped action."""
 
 
 @dataclass(frozen=True, slots=True)
 class DriftEvidence:
     """The number of columns that a monitor compared, and the columns that drifted.
 
-    ``stale`` are the sources without recent events.
+    ``stale`` lists the sources without recent events.
     """
 
     compared: int
@@ -24,16 +24,16 @@ class DriftEvidence:
 
     @property
     def share(self) -> float:
-        """The share of the compared columns that drifted."""
+        """The fraction of compared columns that drifted."""
         return len(self.drifted) / self.compared if self.compared else 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class RetrainingPolicy:
-    """How much drift triggers a run, and how often runs may happen.
+    """The drift threshold and rate limits for automatic retraining.
 
-    ``cool_down`` is the minimum time between two runs, ``budget`` the maximum number of runs in
-    ``window``. Times are in µs.
+    ``cool_down`` is the minimum time between runs, and ``budget`` is the maximum number of runs per
+    ``window``. Durations are in µs.
     """
 
     min_share: float = 0.0
@@ -44,14 +44,14 @@ class RetrainingPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Retrain:
-    """Retrain now."""
+    """A decision to retrain the model now."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """Keep the current model; ``alert`` says whether to send an alert."""
+    """A decision to keep the current model, and optionally to send an alert."""
 
     why: str
     alert: bool = False
@@ -63,21 +63,21 @@ Decision = Retrain | Hold
 def decide(
     evidence: DriftEvidence, history: Sequence[int], policy: RetrainingPolicy, now: int
 ) -> Decision:
-    """Decides whether drift justifies a run, given when earlier runs began (UTC µs)."""
+    """Decides whether to retrain. ``history`` lists the start times of past runs (UTC µs)."""
     if evidence.stale:
-        why = "features drift because data is missing, and a new model would learn from the gap"
-        return Hold(f"no fresh events from {', '.join(evidence.stale)}: {why}")
+        reason = "missing data causes drift, and retraining now would use incomplete data"
+        return Hold(f"no fresh events from {', '.join(evidence.stale)}: {reason}")
     if not evidence.compared:
         return Hold("nothing could be compared: too few rows in the window")
     if not evidence.drifted:
         return Hold(f"none of {evidence.compared} columns drifted")
-    more = f" and {len(evidence.drifted) - 3} more" if len(evidence.drifted) > 3 else ""
-    names = f"{', '.join(evidence.drifted[:3])}{more}"
+    suffix = f" and {len(evidence.drifted) - 3} more" if len(evidence.drifted) > 3 else ""
+    names = f"{', '.join(evidence.drifted[:3])}{suffix}"
     drift = f"{len(evidence.drifted)} of {evidence.compared} columns drifted ({names})"
     if evidence.share < policy.min_share:
         return Hold(f"{drift}, which is below the policy's minimum share of {policy.min_share:.0%}")
-    early = too_early(history, policy, now)
-    return Hold(f"{drift}, but {early}") if early else Retrain(drift)
+    limit_reason = too_early(history, policy, now)
+    return Hold(f"{drift}, but {limit_reason}") if limit_reason else Retrain(drift)
 
 
 def too_early(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str:
@@ -91,8 +91,8 @@ def too_early(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str
     if last is not None and now - last < policy.cool_down:
         ago, left = (now - last) / HOUR, (policy.cool_down - (now - last)) / HOUR
         return f"the last action was {ago:.1f} h ago: cooling down for another {left:.1f} h"
-    recent = sum(1 for at in history if now - at < policy.window)
-    if recent >= policy.budget:
+    recent_count = sum(1 for at in history if now - at < policy.window)
+    if recent_count >= policy.budget:
         window = f"{policy.window / DAY:.0f} d"
-        return f"{recent} actions in {window} have used up the budget of {policy.budget}"
+        return f"{recent_count} actions in {window} have used up the budget of {policy.budget}"
     return ""

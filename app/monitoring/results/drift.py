@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 
 class SourceFreshness(TypedDict):
-    """When the newest event of a source arrived; null if the source is stale."""
+    """A source's freshness. ``newest`` is its latest event's arrival time, or null if stale."""
 
     source: str
     newest: str | None
@@ -14,10 +14,11 @@ class SourceFreshness(TypedDict):
 
 
 class ColumnDrift(TypedDict):
-    """A column compared with the training data; ``psiThreshold`` is null if it has no values.
+    """Drift statistics for one column, relative to the training data.
 
-    ``missing`` is the share of missing values, ``outside`` that of values unseen in training, and
-    ``commonestNew`` that of the most frequent new category. Null means unknown.
+    ``psiThreshold`` is null if the column has no values. ``missing`` is the fraction of missing
+    values, ``outside`` is the fraction of values not seen in training, and ``commonestNew`` is the
+    frequency of the most common new category. Null means unknown.
     """
 
     column: str
@@ -28,7 +29,7 @@ class ColumnDrift(TypedDict):
     missing: float
     missingReference: float
     rows: int
-    # Checks that earlier releases stored lack these.
+    # These fields are absent from results stored by earlier releases.
     outside: NotRequired[float | None]
     outsideExpected: NotRequired[float | None]
     outsideThreshold: NotRequired[float]
@@ -38,7 +39,7 @@ class ColumnDrift(TypedDict):
 
 
 class DriftOmissions(TypedDict):
-    """Notes on the requests and columns that a check did not compare, if there are any."""
+    """Notes on any requests and columns that were excluded from a drift check."""
 
     leftOut: NotRequired[list[str]]
 
@@ -47,7 +48,7 @@ _Window = TypedDict("_Window", {"from": str, "until": str})
 
 
 class DriftCheck(_Window, DriftOmissions):
-    """A window compared with a version's training data; ``skipped`` columns had too few rows."""
+    """The result of a drift check. ``skipped`` lists columns with too few rows to compare."""
 
     monitor: str
     family: str
@@ -62,7 +63,10 @@ class DriftCheck(_Window, DriftOmissions):
 
 
 class RecordedDriftCheck(DriftCheck):
-    """A past drift check; ``unconfirmed`` columns drifted earlier and now had too few rows."""
+    """A stored drift check result.
+
+    ``unconfirmed`` lists columns that drifted previously but had too few rows in this check.
+    """
 
     unconfirmed: NotRequired[list[str]]
 
@@ -75,7 +79,7 @@ class DriftRuleDecision(TypedDict):
 
 
 class MonitorAction(TypedDict):
-    """With ``--act``, the run that a rule started; empty if none did."""
+    """The training run that a rule started under ``--act``. Empty if no run was started."""
 
     run: NotRequired[str]
 

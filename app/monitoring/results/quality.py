@@ -1,4 +1,4 @@
-"""Results on the live quality and the health of models."""
+"""Result types for live quality and model health."""
 
 from typing import NotRequired
 
@@ -8,9 +8,11 @@ _Start = TypedDict("_Start", {"from": str})
 
 
 class VersionQuality(_Start):
-    """A version's metrics in one period; null if the outcomes do not determine one.
+    """A version's live metrics for one period.
 
-    ``expected`` has the metrics that calibrated scores imply. ``remark`` says why there are none.
+    A metric is null if it cannot be computed from the available labels. ``expected`` contains
+    label-free estimates that assume calibrated scores. ``remark`` explains why a version has no
+    metrics.
     """
 
     version: int
@@ -22,7 +24,7 @@ class VersionQuality(_Start):
 
 
 class LiveQuality(TypedDict):
-    """A family's metrics on outcomes that arrived ``within`` this many µs of a prediction."""
+    """A model family's live metrics. ``within`` is the maximum label delay in µs."""
 
     family: str
     metric: str
@@ -31,7 +33,7 @@ class LiveQuality(TypedDict):
 
 
 class ModelHealthFinding(TypedDict):
-    """One check of a model; ``hint`` says what to do if it is not ``good``."""
+    """The result of one model health check. ``hint`` suggests a fix if ``good`` is false."""
 
     about: str
     good: bool
@@ -40,7 +42,7 @@ class ModelHealthFinding(TypedDict):
 
 
 class ModelHealth(TypedDict):
-    """The findings on a model; ``health`` is the share that are good, from 0 to 1."""
+    """A model's health findings. ``health`` is the fraction of checks that passed."""
 
     model: str
     health: float

@@ -1,4 +1,4 @@
-"""Results on logged predictions and the consistency of their features."""
+"""Result types for logged predictions and feature consistency checks."""
 
 from typing import Any, NotRequired
 
@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 
 class ConsistencyGap(TypedDict):
-    """Percentiles of how far (µs) served values lagged behind events; null if unknown."""
+    """Percentiles of online feature lag in µs. Values are null if unknown."""
 
     p50: float | None
     p99: float | None
@@ -14,7 +14,7 @@ class ConsistencyGap(TypedDict):
 
 
 class ColumnConsistency(TypedDict):
-    """A feature's served and recomputed values; ``smape`` is their mean relative difference."""
+    """Online/offline consistency of one feature. ``smape`` is the mean relative difference."""
 
     column: str
     values: int
@@ -27,10 +27,11 @@ class ColumnConsistency(TypedDict):
 
 
 class ConsistencyCheck(TypedDict):
-    """The served features of a service compared with their offline recomputation.
+    """A feature service's served values compared with an offline recomputation.
 
-    ``mismatches`` differ given the events that were online, and should be 0. ``differences_at_q``
-    differ given all events up to the time of the request, so they include the effect of lag.
+    ``mismatches`` counts differences when recomputing from only the events that had reached the
+    online store, and should be 0. ``differences_at_q`` counts differences when recomputing from all
+    events up to the request time, so it includes ingestion lag.
     """
 
     service: str
@@ -59,7 +60,7 @@ class RecomputedFeature(TypedDict):
 
 
 class LoggedFeature(RecomputedFeature):
-    """A feature as it was served; ``same`` is null if it can no longer be compared offline."""
+    """A served feature value. ``same`` is null if an offline comparison is no longer possible."""
 
     feature: str
     value: Any

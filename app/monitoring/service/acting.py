@@ -41,19 +41,19 @@ _COMMAND = "tondo monitor"
 def check_monitor(
     platform: Platform, name: str, end: int, advance: ProgressCallback, *, acts: bool = False
 ) -> MonitorCheck:
-    """Compares the monitor's window before ``end`` (UTC µs) with a version's training data.
+    """Runs a drift check on the monitor's window ending at ``end`` (UTC µs).
 
-    With ``acts``, records the result, and starts a run if a rule triggers one.
+    If ``acts`` is true, also records the result and starts any training run that a rule triggers.
     """
     with platform.catalog() as catalog:
         monitor = catalog.get("Monitor", name)
-    spec, before = MonitorSpec.model_validate(monitor.resource.spec), monitor.status.detail
+    spec, old_detail = MonitorSpec.model_validate(monitor.resource.spec), monitor.status.detail
     try:
         result = check_drift(platform, name, (end - spec.window, end), advance)
         decisions = evaluate_rules(platform, result)
     except Exception as error:
         if acts:  # otherwise the failure would appear only in the job's log
-            failures = int(before.get("failures") or 0) + 1
+            failures = int(old_detail.get("failures") or 0) + 1
             with control(platform, _COMMAND) as commands:
                 record_failure(
                     commands, name, failure_of(error).why, platform.clock.now(), failures
@@ -64,7 +64,7 @@ def check_monitor(
         for rule, decision in decisions.items()
     }
     action: MonitorAction = (
-        {"run": _apply_decisions(platform, result, decisions, before)} if acts else {}
+        {"run": _apply_decisions(platform, result, decisions, old_detail)} if acts else {}
     )
     return {**result.data(), "text": result.text, "rules": rules, **action}
 
@@ -73,17 +73,17 @@ def _apply_decisions(
     platform: Platform,
     result: DriftResult,
     decisions: Mapping[str, Decision],
-    before: Mapping[str, Any],
+    old_detail: Mapping[str, Any],
 ) -> str:
-    """Records the drift, and starts a run if a rule triggers one; returns its id.
+    """Records a drift result and starts retraining if a rule requests it.
 
-    ``before`` is the detail of the monitor's status until now.
+    Returns the run id, or "" if no run started. ``old_detail`` is the previous status detail.
     """
     unconfirmed = _unconfirmed_drift(results(platform.home, result.monitor), result)
     save_result(platform.home, result, unconfirmed)
     alert = alert_of(result, decisions)
     if not alert and unconfirmed:
-        alert = before.get("alert") or ""  # too few rows do not show that the drift is gone
+        alert = old_detail.get("alert") or ""  # an inconclusive check leaves the alert open
 
     def record(run: str, alert: str) -> None:
         with control(platform, _COMMAND) as commands:
@@ -93,25 +93,25 @@ def _apply_decisions(
     try:
         run = act(result, decisions, partial(start_or_run_locally, platform))
     except Exception as error:
-        why = failure_of(error).why
-        record("", f"{result.text}; retraining failed: {why}")
+        reason = failure_of(error).why
+        record("", f"{result.text}; retraining failed: {reason}")
         if is_transient(error):  # so that the check is repeated soon, not after its interval
-            failures = int(before.get("failures") or 0) + 1
+            failures = int(old_detail.get("failures") or 0) + 1
             with control(platform, _COMMAND) as commands:
-                record_failure(commands, result.monitor, why, platform.clock.now(), failures)
+                record_failure(commands, result.monitor, reason, platform.clock.now(), failures)
         raise
     if run:
         record(run, alert)
     return run
 
 
-def _unconfirmed_drift(earlier: Sequence[RecordedDriftCheck], result: DriftResult) -> list[str]:
-    """The columns and segments that drifted before, and now have too few rows to compare."""
-    if not earlier or earlier[-1]["version"] != result.version:
+def _unconfirmed_drift(history: Sequence[RecordedDriftCheck], result: DriftResult) -> list[str]:
+    """Returns previously drifted columns and segments that now have too few rows to compare."""
+    if not history or history[-1]["version"] != result.version:
         return []
-    last, skipped = earlier[-1], set(result.report.skipped)
+    last, skipped = history[-1], set(result.report.skipped)
     was_stale = any(source["stale"] for source in last.get("freshness", ()))
-    # Drift during a gap in the data had no alert of its own.
+    # While a source was stale, the alert was for staleness rather than drift.
     names = [] if was_stale else [*last["drifted"], *last.get("unconfirmed", ())]
     return sorted(
         name
@@ -121,15 +121,17 @@ def _unconfirmed_drift(earlier: Sequence[RecordedDriftCheck], result: DriftResul
 
 
 def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) -> str:
-    """Starts a run if a rule requests one, and returns its name or "".
+    """Starts a training run if any rule requests it. Returns the run id, or "" otherwise.
 
     One run satisfies all rules, since further runs would train on the same data.
     """
     for rule, decision in decisions.items():
         if isinstance(decision, Retrain):
             run = new_run_id(result.family)
-            why, by = run_reason(rule, decision), f"Rule/{rule}"
-            request = RunRequest(result.family, {}, promote=True, run_id=run, why=why, by=by)
+            reason, trigger = run_reason(rule, decision), f"Rule/{rule}"
+            request = RunRequest(
+                result.family, {}, promote=True, run_id=run, why=reason, by=trigger
+            )
             train(replace(request, if_new=True))
             return run
     return ""
@@ -154,31 +156,33 @@ def record_drift_result(
     alert: str = "",
     decisions: Mapping[str, Decision] | None = None,
 ) -> None:
-    """Records the result of a check in the monitor's status, with the ``alert`` that it raises.
+    """Writes a drift result and its alert to the monitor's status.
 
-    The statuses of its rules get their ``decisions``.
+    Also writes each entry of ``decisions`` to the corresponding rule's status.
     """
     phase = _phase(result)
-    drifted = Condition(DRIFTED, phase == DRIFTED, phase, result.text)
+    condition = Condition(DRIFTED, phase == DRIFTED, phase, result.text)
     if phase == STALE:
         sources = ", ".join(result.evidence.stale)
-        late = f"no recent events from {sources}, so the drift may be caused by missing data"
-        check = f"check what loads {sources}: an ingest, or the workers in tondo status"
-        drifted = replace(drifted, message=f"{late}. {result.text}", operator_message=check)
+        warning = f"no recent events from {sources}, so the drift may be caused by missing data"
+        advice = f"check the ingest job or stream workers for {sources}: tondo status"
+        condition = replace(condition, message=f"{warning}. {result.text}", operator_message=advice)
     detail = {"at": now, "rows": result.rows, "version": result.version, "run": run or None}
     detail |= {"alert": alert or None, "problem": None, "failures": None}
     rules = {
         name: (isinstance(decision, Retrain) or decision.alert, decision.why)
         for name, decision in (decisions or {}).items()
     }
-    status = status_data(Status(0, phase, (drifted,), detail))
+    status = status_data(Status(0, phase, (condition,), detail))
     commands.ask("record_check", {"name": result.monitor, "status": status, "rules": rules})
 
 
-def record_failure(commands: Control, monitor: str, why: str, now: int, failures: int = 1) -> None:
+def record_failure(
+    commands: Control, monitor: str, reason: str, now: int, failures: int = 1
+) -> None:
     """Records a failed check and the consecutive failure count. Any alert stays open."""
-    detail = {"at": now, "problem": why, "failures": failures}
-    status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, why),), detail)
+    detail = {"at": now, "problem": reason, "failures": failures}
+    status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, reason),), detail)
     commands.ask("record_check", {"name": monitor, "status": status_data(status), "rules": None})
 
 
@@ -210,5 +214,8 @@ def results(home: Home, monitor: str) -> list[RecordedDriftCheck]:
 
 
 def _path(home: Home, monitor: str) -> Path:
-    """Returns the history's path. It is erased with the statistics, as it may name entities."""
+    """Returns the path of a monitor's history file.
+
+    The file may contain entity keys, so it is stored and erased with the statistics.
+    """
     return home.statistics / f"{monitor}.drift"

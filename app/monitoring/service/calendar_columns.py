@@ -1,6 +1,6 @@
-"""Finds the calendar features that a period is too short to compare with the training data.
+"""Finds calendar features to exclude from drift checks on short windows.
 
-All requests of one hour have the same weekday, which says nothing about the data.
+For example, all requests within one hour share a weekday, which would be mistaken for drift.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ _CYCLES = {
 }
 """The cycle length (µs) of each date and time component."""
 _MIN_CYCLES = 4
-"""With fewer cycles than this, an incomplete cycle would look like drift."""
+"""The minimum number of cycles in a window. With fewer, a partial cycle looks like drift."""
 
 
 def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
-    """The columns that depend only on the calendar, and repeat too rarely in ``period`` µs."""
+    """Returns the calendar features that complete too few cycles in ``period`` µs."""
     cycles = {request.view.name: _cycles(request) for request in plan.requests}
     return [
         output.column
@@ -36,21 +36,21 @@ def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
 
 
 def _cycles(request: RequestPlan) -> dict[str, float]:
-    """The longest cycle of each calendar feature of a view, by ``@feature``."""
+    """Returns the cycle length (µs) of a view's calendar features, keyed by ``@feature``."""
     cycles: dict[str, float] = {}
     for name, expr in request.derived:
-        reads = expr.names()
-        fields = [each for each in reads if each not in cycles]
+        inputs = expr.names()
+        fields = [each for each in inputs if each not in cycles]
         if any(request.schema.get(each) != "time" for each in fields):
             continue
-        parts = [
+        lengths = [
             _CYCLES[node.op]
             for node in walk(expr)
             if isinstance(node, Call) and node.op in _CYCLES
             # The month or year of a field, such as a date of birth, does not follow the clock.
             if uses_query_time(node) or _CYCLES[node.op] <= _CYCLES["weekday"]
         ]
-        parts += [cycles[each] for each in reads if each in cycles]
-        if parts and not (fields and uses_query_time(expr)):
-            cycles[f"@{name}"] = max(parts)
+        lengths += [cycles[each] for each in inputs if each in cycles]
+        if lengths and not (fields and uses_query_time(expr)):
+            cycles[f"@{name}"] = max(lengths)
     return cycles

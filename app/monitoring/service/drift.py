@@ -68,16 +68,16 @@ from tondo.training.package.scoring import score_table
 _MAX_NAMES = 10
 """The maximum number of drifted columns, and of segments per column, listed in a summary."""
 Window = tuple[int, int]
-"""Start and end in UTC µs; the end is not included."""
+"""A half-open interval [start, end) in UTC µs."""
 
 
 @dataclass(frozen=True, slots=True)
 class DriftResult:
-    """A monitor's result: ``rows`` of the window, compared with a version's training rows.
+    """The result of comparing a monitor's window with a version's training data.
 
-    ``freshness`` has each source, if the monitor checks it; ``missing``, what the rows may lack.
-    ``is_by_key`` if the segments are those of an entity's key. ``left_out`` names the requests and
-    columns that were not compared.
+    ``freshness`` has an entry per source if the monitor checks freshness. ``missing`` explains why
+    the data may be incomplete. ``is_by_key`` is true if the monitor segments by an entity key.
+    ``left_out`` describes the requests and columns that were excluded.
     """
 
     monitor: str
@@ -93,8 +93,8 @@ class DriftResult:
 
     @property
     def evidence(self) -> DriftEvidence:
-        """The result as input of the retraining policy."""
-        # The policy's reason names them, and stays in the history of the run that it starts.
+        """The summary that the retraining policy uses to make its decision."""
+        # Omit entity keys, because these names are stored permanently in the run's history.
         drifted = tuple(
             f"{each.feature} of one {each.segment.partition('=')[0]}"
             if self.is_by_key and each.segment
@@ -106,7 +106,7 @@ class DriftResult:
 
     @property
     def text(self) -> str:
-        """The result in one line."""
+        """A one-line summary of the result."""
         return "; ".join((self._summary(), *self.left_out))
 
     def _summary(self) -> str:
@@ -130,7 +130,7 @@ class DriftResult:
         return text
 
     def _format_drift(self) -> str:
-        """The drifted columns with their segments, those that drifted most first."""
+        """Formats the drifted columns and their segments, largest drift first."""
         segments: dict[str, list[str]] = {}
         for feature in self.report.drifted:
             segments.setdefault(feature.feature, []).append(feature.segment)
@@ -139,12 +139,12 @@ class DriftResult:
         )
 
     def _format_segments(self, segments: Sequence[str]) -> str:
-        named = [segment for segment in segments if segment]
-        if not named:
+        labels = [segment for segment in segments if segment]
+        if not labels:
             return ""
         if self.is_by_key:  # omit the keys: they cannot be erased from delivered alerts
-            named = [f"{len(named)} of the values of {named[0].partition('=')[0]}"]
-        return f" ({'overall and ' if '' in segments else ''}for {_join_names(named)})"
+            labels = [f"{len(labels)} of the values of {labels[0].partition('=')[0]}"]
+        return f" ({'overall and ' if '' in segments else ''}for {_join_names(labels)})"
 
     def data(self) -> DriftCheck:
         """Returns the result as JSON-serializable data, most drifted columns first."""
@@ -175,9 +175,9 @@ def _join_names(names: Sequence[str]) -> str:
 def check_drift(
     platform: Platform, monitor: str, window: Window, advance: ProgressCallback
 ) -> DriftResult:
-    """Compares the features of a window, and their scores, with a version's training data.
+    """Compares a window's features and scores with the monitored version's training data.
 
-    Raises NotFound if the monitor or that version does not exist, BadInput for an unknown column.
+    Raises NotFound if the monitor or version does not exist, and BadInput for an unknown column.
     """
     with platform.catalog() as catalog:
         resource = catalog.get("Monitor", monitor).resource
@@ -186,30 +186,30 @@ def check_drift(
             version, remarks = watched_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     advance("read", 0, 2)
-    texts = [name for name in indirect_texts(package) if _is_watched(name, spec)]
-    if texts:  # they get a report of their own, and the two share the rate of false alarms
+    string_columns = [name for name in indirect_texts(package) if _is_watched(name, spec)]
+    if string_columns:  # these columns are tested separately, so split alpha between the two tests
         spec = spec.model_copy(update={"alpha": spec.alpha / 2})
-    read = cache(partial(_rows, platform, package, version.version, spec, window))
-    is_counted = spec.rows == "served" and not spec.segment
+    read_rows = cache(partial(_rows, platform, package, version.version, spec, window))
+    uses_histograms = spec.rows == "served" and not spec.segment
     counts: InputHistograms | None = None
     missing, report = "", None
-    if is_counted:
+    if uses_histograms:
         counts, missing = input_histograms(platform, version.digest, window)
     if counts is not None:
         calendar = _calendar(package, spec, counts.end - counts.start)
         report = compare_counts(package, counts, spec, calendar)
     if counts is not None and report is not None:
-        rows, covered = counts.rows, (counts.start, counts.end)
+        rows, actual_window = counts.rows, (counts.start, counts.end)
     else:
-        (table, time), training_rows = read(), None
-        rows, covered = table.num_rows, window
-        if is_counted:
+        (table, time_column), training_rows = read_rows(), None
+        rows, actual_window = table.num_rows, window
+        if uses_histograms:
             remarks.append("read from the prediction log, which omits /v2 requests")
         advance("compare", 1, 2)
         if spec.segment:
             folder, id = platform.home.training_sets, version.lineage.training_set
             training_rows = reference_rows(folder, id, _column_name(spec.segment))
-        calendar = _calendar(package, spec, int(np.ptp(micros(table[time]))) if rows else 0)
+        calendar = _calendar(package, spec, int(np.ptp(micros(table[time_column]))) if rows else 0)
         report = compare_rows(package, table, spec, training_rows, calendar)
     freshness: tuple[Freshness, ...] = ()
     if spec.freshness is not None:
@@ -217,14 +217,16 @@ def check_drift(
         freshness = tuple(freshness_of(platform.lake(), sources, window[1], spec.freshness))
     advance("done", 2, 2)
     omissions = remarks if spec.rows == "served" else []
-    if texts and rows:
+    if string_columns and rows:
         try:
             training_set = platform.home.training_sets / version.lineage.training_set
-            report = report.merge(compare_texts(texts, training_set, read()[0], _policy(spec)))
+            report = report.merge(
+                compare_texts(string_columns, training_set, read_rows()[0], _policy(spec))
+            )
         except NotFound as error:
-            omissions.append(f"{_join_names(texts)} could not be compared: {error.what}")
+            omissions.append(f"{_join_names(string_columns)} could not be compared: {error.what}")
     if calendar and rows:
-        omissions.append(f"the rows span too short a time to compare {_join_names(calendar)}")
+        omissions.append(f"the time range is too short to compare {_join_names(calendar)}")
     if report.score_failure:
         omissions.append(f"scores could not be computed: {report.score_failure}")
     is_by_key = spec.segment in package.plan.key_columns
@@ -232,7 +234,7 @@ def check_drift(
         monitor,
         spec.family,
         version.version,
-        covered,
+        actual_window,
         rows,
         report,
         freshness,
@@ -243,21 +245,21 @@ def check_drift(
 
 
 def _calendar(package: Package, spec: MonitorSpec, period: int) -> list[str]:
-    """Returns the calendar features to skip for a period (µs), unless the monitor names them."""
-    named = {_column_name(pattern) for pattern in spec.columns}
-    watched = _reference(package, spec).keys() - named
-    return [column for column in calendar_columns(package.plan, period) if column in watched]
+    """Returns the calendar features to skip for a period (µs), except explicitly listed ones."""
+    explicit_columns = {_column_name(pattern) for pattern in spec.columns}
+    candidates = _reference(package, spec).keys() - explicit_columns
+    return [column for column in calendar_columns(package.plan, period) if column in candidates]
 
 
 def compare_counts(
-    package: Package, inputs: InputHistograms, spec: MonitorSpec, without: Sequence[str] = ()
+    package: Package, inputs: InputHistograms, spec: MonitorSpec, exclude: Sequence[str] = ()
 ) -> DriftReport | None:
-    """Compares what replicas have counted with the package's training data.
+    """Compares the replicas' input histograms with the package's training data.
 
-    None if they do not count all columns of the monitor. Raises BadInput for a pattern that matches
-    no column.
+    Returns None if a monitored column has no histogram. Raises BadInput if a pattern matches no
+    column.
     """
-    reference, window = _reference(package, spec, without), {}
+    reference, window = _reference(package, spec, exclude), {}
     if inputs.counts and not reference.keys() <= inputs.counts.keys():
         return None
     for name, histogram in reference.items():
@@ -274,30 +276,30 @@ def compare_rows(
     rows: pa.Table,
     spec: MonitorSpec,
     train_rows: pa.Table | None = None,
-    without: Sequence[str] = (),
+    exclude: Sequence[str] = (),
 ) -> DriftReport:
-    """Compares rows of service outputs with the package's training data.
+    """Compares feature rows with the package's training data.
 
-    ``train_rows`` are its training rows, needed if the monitor has a segment. Raises BadInput for a
-    pattern that matches no column.
+    ``train_rows`` is required for segmented monitors. Raises BadInput if a pattern matches no
+    column.
     """
-    reference = _reference(package, spec, without)
+    reference = _reference(package, spec, exclude)
     edges = {name: histogram.edges for name, histogram in reference.items()}
     try:
         scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
-    except (BadInput, DamagedData) as error:  # the columns may show why
-        without = [*without, *filter(_is_score, reference)]
-        report = compare_rows(package, rows, spec, train_rows, without)
+    except (BadInput, DamagedData) as error:  # still compare the inputs, which may explain it
+        exclude = [*exclude, *filter(_is_score, reference)]
+        report = compare_rows(package, rows, spec, train_rows, exclude)
         # The error may quote a value, which could not be erased from a delivered alert.
         cause = re.search(r" \(caused by [^()]*\)$", error.what)
         failure = f"the model fails for some rows{cause[0] if cause else ''}"
         return replace(report, score_failure=failure)
-    texts = text_outputs(package.manifest.columns)
+    categories = text_outputs(package.manifest.columns)
     window = {
         name: bins.count(
             scores[name]
             if name in scores
-            else binned_values(rows, name, texts.get(name), bins.has_texts)
+            else binned_values(rows, name, categories.get(name), bins.has_texts)
         )
         for name, bins in reference.items()
     }
@@ -308,20 +310,20 @@ def compare_rows(
         train_rows,
         rows,
         _column_name(spec.segment),
-        {name: (texts[name], edges[name]) if name in texts else None for name in columns},
+        {name: (categories[name], edges[name]) if name in categories else None for name in columns},
         coded=[name for name in columns if reference[name].codes],
     )
     return check_segments({"": reference, **baselines}, {"": window, **windows}, _policy(spec))
 
 
 def _reference(
-    package: Package, spec: MonitorSpec, without: Sequence[str] = ()
+    package: Package, spec: MonitorSpec, exclude: Sequence[str] = ()
 ) -> dict[str, Histogram]:
-    """The histograms of the training data that a monitor compares with."""
+    """Returns the training histograms for the monitored columns."""
     baseline = package.baseline()
     bins = {**baseline.features, **{score_name(n): b for n, b in baseline.scores.items()}}
     names = select_columns(spec.columns, [*bins, *indirect_texts(package)])
-    return {n: reference_histogram(bins[n]) for n in names if n in bins and n not in without}
+    return {n: reference_histogram(bins[n]) for n in names if n in bins and n not in exclude}
 
 
 def _is_watched(name: str, spec: MonitorSpec) -> bool:
@@ -338,12 +340,12 @@ def _policy(spec: MonitorSpec) -> DriftPolicy:
 
 
 def _column_name(name: str) -> str:
-    """The column of ``view:feature``; any other name is a column already."""
+    """Converts ``view:feature`` to a column name. Other names are returned unchanged."""
     return name.replace(":", "__")
 
 
 def select_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]:
-    """The columns that match a pattern (``*``, ``view:*``, ``view:feature``), in order."""
+    """Returns the columns matching any pattern (``*``, ``view:*``, ``view:feature``), in order."""
     names = list(columns)
     patterns = sorted({_column_name(pattern) for pattern in patterns})
     for pattern in patterns:
@@ -357,94 +359,98 @@ def select_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]
 
 
 def _matches(name: str, pattern: str) -> bool:
-    """Whether a pattern matches an input, or the list that the input is an item of."""
+    """Returns whether a pattern matches an input. List items also match by the list's name."""
     return name == pattern or fnmatchcase(name.partition("[")[0], pattern)
 
 
 def rules_for_monitor(stored: Iterable[StoredResource], monitor: str) -> dict[str, RuleSpec]:
     """Returns the drift rules that apply to a monitor, by name.
 
-    ``stored`` holds the rules and the resources whose labels they select on.
+    ``stored`` must include both the rules and the resources that their label selectors match.
     """
     resources = {each.resource.address: each.resource for each in stored}
-    home, rules = FamilyScope(), {}
-    watch = resources.get(f"Monitor/{monitor}")
-    if watch is not None and is_default_monitor(watch):
+    scope, rules = FamilyScope(), {}
+    monitor_resource = resources.get(f"Monitor/{monitor}")
+    if monitor_resource is not None and is_default_monitor(monitor_resource):
         return {}  # patterns match only user-declared monitors
-    if watch is not None:
-        family = family_scopes(resources.values()).get(watch.spec["family"], home)
-        home = replace(family, project=watch.project)
+    if monitor_resource is not None:
+        family = family_scopes(resources.values()).get(monitor_resource.spec["family"], scope)
+        scope = replace(family, project=monitor_resource.project)
     for _, rule in sorted(resources.items()):
         if rule.kind == "Rule" and rule.spec.get("when", DRIFT) == DRIFT:
             spec = RuleSpec.model_validate(rule.spec)
-            if rule_applies_to(rule.project, spec, monitor, home):
+            if rule_applies_to(rule.project, spec, monitor, scope):
                 rules[rule.name] = spec
     return rules
 
 
 def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Decision]:
-    """The current decision of each of the monitor's rules, by the rule's name."""
+    """Evaluates the monitor's rules on a drift result and returns the decisions by rule name."""
     with platform.catalog() as catalog:
-        labelled = ("Deployment", "ModelFamily", "Monitor", "Project")
+        labeled_kinds = ("Deployment", "ModelFamily", "Monitor", "Project")
         runs = catalog.list_by_prefix("Run", f"{result.family}-")
-        stored = (*catalog.list("Rule", *labelled), *runs)
+        stored = (*catalog.list("Rule", *labeled_kinds), *runs)
     now = platform.clock.now()
     rules = rules_for_monitor(stored, result.monitor)
     decisions = {
         n: apply_rule(spec, result, run_start_times(stored, n), now) for n, spec in rules.items()
     }
     is_retraining = any(isinstance(each, Retrain) for each in decisions.values())
-    spent = TrainingQuotas(platform).over(result.family) if is_retraining else ""
+    quota_error = TrainingQuotas(platform).over(result.family) if is_retraining else ""
     return {
-        name: Hold(f"{each.why}; but {spent}") if spent and isinstance(each, Retrain) else each
+        name: Hold(f"{each.why}; but {quota_error}")
+        if quota_error and isinstance(each, Retrain)
+        else each
         for name, each in decisions.items()
     }
 
 
-def apply_rule(rule: RuleSpec, result: DriftResult, earlier: Sequence[int], now: int) -> Decision:
-    """A rule's decision on a result, given when its earlier runs began (UTC µs)."""
+def apply_rule(rule: RuleSpec, result: DriftResult, history: Sequence[int], now: int) -> Decision:
+    """Evaluates a rule. ``history`` lists the start times (UTC µs) of the rule's past runs."""
     policy = RetrainingPolicy(
         min_share=rule.min_share,
         cool_down=rule.cool_down,
         budget=rule.budget,
         window=rule.budget_window,
     )
-    decision = decide(result.evidence, earlier, policy, now)
+    decision = decide(result.evidence, history, policy, now)
     if rule.then == "alert" and result.evidence.stale:
         return Hold(decision.why, alert=not rule.dry_run)
     if isinstance(decision, Retrain) and rule.then != "retrain":
         return Hold(f"{decision.why}; the rule only alerts", alert=not rule.dry_run)
     if isinstance(decision, Retrain) and rule.dry_run:
-        return Hold(f"{decision.why}; a dry run trains nothing")
+        return Hold(f"{decision.why}; training was skipped (dry run)")
     return decision
 
 
 def run_reason(rule: str, decision: Decision) -> str:
-    """The recorded reason of a run that a rule started."""
+    """Returns the reason to record for a rule-triggered training run."""
     return f"Rule/{rule}: {decision.why}"
 
 
 def run_start_times(stored: Iterable[StoredResource], rule: str) -> list[int]:
     """Returns the start times (UTC µs) of the runs that a rule triggered."""
     runs = [each for each in stored if each.resource.kind == "Run"]
-    by = f"Rule/{rule}: "
-    return [r.created_at for r in runs if str(r.resource.spec.get("why", "")).startswith(by)]
+    prefix = f"Rule/{rule}: "
+    return [r.created_at for r in runs if str(r.resource.spec.get("why", "")).startswith(prefix)]
 
 
 def _rows(
     platform: Platform, package: Package, version: int, spec: MonitorSpec, window: Window
 ) -> tuple[pa.Table, str]:
-    """The features of a window's requests or labelled rows, and the column with their time."""
+    """Returns a window's served or labeled feature rows, and the timestamp column's name."""
     if spec.rows == "served":
         return served_rows(platform.lake(), package, version, window), "at"
     from tondo.training.spine import build_spine, spine_columns, spine_table
 
     model, lake = load_project_model(platform, model_file(platform, spec.family)), platform.lake()
-    plan, time, (start, end) = package.plan, model.spine.time, window
+    plan, time_column, (start, end) = package.plan, model.spine.time, window
     rows = spine_table(model, lake)
-    between = [Condition(time, ">=", start), Condition(time, "<", end)]
-    spine = rows.scan(rows.latest(), spine_columns(model, [plan]), between)
-    return join_table(plan, lake, build_spine(model, spine, [plan]), time_column=time), time
+    in_window = [Condition(time_column, ">=", start), Condition(time_column, "<", end)]
+    spine = rows.scan(rows.latest(), spine_columns(model, [plan]), in_window)
+    return join_table(
+        plan, lake, build_spine(model, spine, [plan]), time_column=time_column
+    ), time_column
 
 
 def _scores(package: Package, rows: pa.Table) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Checks that events still arrive: the newest event of each source at the end of a window."""
+"""Checks source freshness by finding each source's latest event."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Freshness:
 
     @property
     def stale(self) -> bool:
-        """Whether the source has had no event for longer than allowed."""
+        """Whether no events arrived within the freshness limit."""
         return self.newest is None
 
     def data(self) -> SourceFreshness:
@@ -33,13 +33,13 @@ class Freshness:
         return {"source": self.source, "newest": newest, "stale": self.stale}
 
 
-def freshness_of(lake: Lake, sources: Iterable[Source], at: int, allowed: int) -> list[Freshness]:
-    """The newest event of each source in the ``allowed`` µs before ``at``."""
+def freshness_of(lake: Lake, sources: Iterable[Source], at: int, max_age: int) -> list[Freshness]:
+    """Returns each source's freshness at time ``at``, looking back up to ``max_age`` µs."""
     newest: dict[str, int | None] = {}
     for source in sources:
         if source.name not in newest:
             column, events = source.available_at, events_of(source, lake)
-            recent = (Condition(column, ">=", at - allowed), Condition(column, "<", at))
+            recent = (Condition(column, ">=", at - max_age), Condition(column, "<", at))
             times = events.scan(events.latest(), [column], recent).column(column)
             newest[source.name] = pc.max(times.cast(pa.int64())).as_py()
     return [Freshness(name, time) for name, time in newest.items()]

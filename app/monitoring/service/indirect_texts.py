@@ -1,6 +1,6 @@
-"""Compares the text columns that a model reads only through an expression, such as ``fill_null``.
+"""Drift checks for string columns that a model reads only through expressions like ``fill_null``.
 
-A package has no histogram of these, so their reference comes from the training set.
+Packages store no histograms for these columns, so the baseline is computed from the training set.
 """
 
 from __future__ import annotations
@@ -22,17 +22,19 @@ from tondo.training.package.columns import MAX_CATEGORIES, TEXT, frequent_texts
 
 
 def indirect_texts(package: Package) -> list[str]:
-    """The text inputs that have no histogram in the package, except free text for a tokenizer."""
+    """Returns the string inputs that have no stored histogram, excluding tokenized free text."""
     columns = (column for column in package.manifest.columns if not column.tokenizer)
-    read = {name for column in columns for name in column.expr.names()}
-    read -= package.baseline().features.keys()
-    return [out.column for out in package.plan.outputs if out.column in read and out.dtype == TEXT]
+    inputs = {name for column in columns for name in column.expr.names()}
+    inputs -= package.baseline().features.keys()
+    return [
+        out.column for out in package.plan.outputs if out.column in inputs and out.dtype == TEXT
+    ]
 
 
 def compare_texts(
     names: Sequence[str], training_set: Path, rows: pa.Table, policy: DriftPolicy
 ) -> DriftReport:
-    """Compares some columns with the training rows. Raises NotFound if those are gone."""
+    """Checks string columns for drift. Raises NotFound if the training set was deleted."""
     train_rows = _training_rows(training_set, names)
     references, windows = {}, {}
     for name in names:

@@ -16,11 +16,11 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.monitoring.input_counts import Counts, NamedCounts
 
 _MIN_SPANS = 3
-"""The minimum number of spans in a period, which limits the error from rounding its ends."""
+"""The minimum number of time buckets per query, which limits rounding error at the edges."""
 _SPANS = ((5 * MINUTE, _MIN_SPANS * HOUR), (HOUR, _MIN_SPANS * DAY), (DAY, 90 * DAY))
-"""The length and retention of each span size.
+"""The (bucket length, retention) of each time resolution, in µs.
 
-Counts are retained until the period since then is long enough for the next larger size.
+Each resolution is retained until the next coarser one can cover the same period.
 """
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS columns (digest TEXT PRIMARY KEY, names BLOB) WITHOUT ROWID;
@@ -31,7 +31,7 @@ CREATE INDEX IF NOT EXISTS spans_by_age ON spans (length, at);
 _COLUMNS_QUERY = """
 SELECT names, min(at) FROM columns JOIN spans USING (digest)
 WHERE digest = ? AND length = ? GROUP BY digest"""
-"""The columns of a model, and the first day on which they were counted."""
+"""Selects a model's column names and the first day that has counts."""
 _COUNTS = "SELECT counts FROM spans WHERE digest = ? AND length = ? AND at = ?"
 _WITHOUT_COUNTS = """
 DELETE FROM columns WHERE digest = ?
@@ -54,7 +54,7 @@ class InputHistograms:
 
 @dataclass(frozen=True, slots=True)
 class InputLedger:
-    """Adds up the counts of all replicas by package digest. Any process may write to it."""
+    """Aggregates the replicas' input histograms by package digest. Safe for concurrent writers."""
 
     path: Path
 
@@ -63,19 +63,19 @@ class InputLedger:
         merged: dict[str, NamedCounts] = {}
         for replica in counted:
             for digest, (names, counts) in replica.items():
-                before = merged[digest][1] if digest in merged else 0
-                merged[digest] = names, counts + before
+                previous = merged[digest][1] if digest in merged else 0
+                merged[digest] = names, counts + previous
         if not merged:
             return
         with transaction(self.path, _SCHEMA) as db:
-            db.execute("BEGIN IMMEDIATE")  # or others could add between a read and its write
+            db.execute("BEGIN IMMEDIATE")  # make the read-modify-write atomic
             for digest, (names, counts) in merged.items():
                 _check_columns(db, digest, names)
                 for length, _ in _SPANS:
                     span, total = (digest, length, now // length * length), counts
-                    before = db.execute(_COUNTS, span).fetchone()
-                    if before is not None:
-                        total = counts + _read(before[0], len(counts))
+                    previous = db.execute(_COUNTS, span).fetchone()
+                    if previous is not None:
+                        total = counts + _read(previous[0], len(counts))
                     data = zlib.compress(total.astype("<i8").tobytes(), 1)
                     db.execute("INSERT OR REPLACE INTO spans VALUES (?, ?, ?, ?)", (*span, data))
             _delete_expired(db, now)
@@ -105,7 +105,10 @@ class InputLedger:
         return InputHistograms(spans[0][0], until, dict(zip(names, total, strict=True)))
 
     def course(self, digest: str, start: int) -> list[InputHistograms]:
-        """Returns a model's histograms since ``start``: hourly, or finer if there are few hours."""
+        """Returns a time series of a model's histograms since ``start``.
+
+        Uses hourly buckets, or 5-minute buckets if fewer than three hourly buckets exist.
+        """
         if not self.path.exists():
             return []
         with transaction(self.path, _SCHEMA) as db:
@@ -125,7 +128,7 @@ class InputLedger:
 
 
 def _check_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -> None:
-    """Resets a model's counts if another release counted different columns."""
+    """Resets a model's counts if its column list changed, for example after an upgrade."""
     data = orjson.dumps(names)
     row = db.execute("SELECT names FROM columns WHERE digest = ?", (digest,)).fetchone()
     if row is None or row[0] != data:
@@ -135,10 +138,12 @@ def _check_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) 
 
 def _delete_expired(db: sqlite3.Connection, now: int) -> None:
     """Deletes expired spans, and the column names of models that have no spans left."""
-    old = "FROM spans WHERE length = ? AND at < ?"
+    clause = "FROM spans WHERE length = ? AND at < ?"
     for length, retention in _SPANS:
-        digests = db.execute(f"SELECT DISTINCT digest {old}", (length, now - retention)).fetchall()
-        db.execute(f"DELETE {old}", (length, now - retention))
+        digests = db.execute(
+            f"SELECT DISTINCT digest {clause}", (length, now - retention)
+        ).fetchall()
+        db.execute(f"DELETE {clause}", (length, now - retention))
         db.executemany(_WITHOUT_COUNTS, digests)
 
 

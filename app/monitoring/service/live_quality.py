@@ -1,8 +1,8 @@
-"""Live model quality: logged predictions compared with their outcomes, by version.
+"""Measures each version's live quality by joining logged predictions with their outcomes.
 
-An outcome is the label that the family's model is trained on. It is matched by request id if the
-model's spine has one, else by entity: the first label from the prediction on. The rows of one
-request are ranked together.
+An outcome is the ground truth label. Outcomes are joined by request id if the model's spine has
+one. Otherwise, each prediction gets its entity's first label at or after the prediction time. For
+ranking metrics, rows are grouped by request.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ _UNMEASURABLE_REMARK = (
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """The period of the predictions to measure, in UTC µs; the end is not included.
+    """The time range [start, end) of the predictions to evaluate, in UTC µs.
 
-    ``every`` splits it into steps of that many µs; 0 does not split it.
+    ``every`` is the reporting interval in µs, or 0 to report on the whole range.
     """
 
     start: int | None = None
@@ -62,9 +62,9 @@ class Period:
 def live_quality(
     platform: Platform, family: str, period: Period, within: int, advance: ProgressCallback
 ) -> LiveQuality:
-    """The metrics of every version of a family on predictions with a known outcome.
+    """Computes metrics on labeled predictions for each version of a model family.
 
-    An outcome counts if it arrived ``within`` that many µs. Raises NotFound without predictions.
+    ``within`` is the maximum label delay in µs. Raises NotFound if no predictions were logged.
     """
     model = load_project_model(platform, model_file(platform, family))
     plan, lake = resolve(platform.library(), model.service), platform.lake()
@@ -106,19 +106,21 @@ def _outcomes(
     rows = rows.append_column(_ROW, pa.array(np.arange(log.num_rows)))
     source = with_table_schema(_source(spine), lake)
     fields = (*plan.key_columns, *plan.request_columns)
-    # A float cannot be a key, so a distance, say, does not help to find the row.
+    # Float fields, such as a distance, cannot be join keys.
     keys = tuple(name for name in fields if source.columns.get(name, "float") != "float")
-    on = (spine.served,) if spine.served else keys
-    if not on:
+    join_keys = (spine.served,) if spine.served else keys
+    if not join_keys:
         raise BadInput(
             f"{spine.place} has no column to match with predictions",
-            "Set served= in the model's spine to the column with the request's id.",
+            "Set served= in the model's spine to the request id column.",
         )
     names = {name: f"{_LABEL}{name}" for name in spine.labels()}
     with tempfile.TemporaryDirectory() as folder:
         for name, value in spine.labels().items():
             path = Path(folder) / f"{len(rows.column_names)}.parquet"
-            label = Label(source, value, within, on, bool(spine.served), names[name], spine.where)
+            label = Label(
+                source, value, within, join_keys, bool(spine.served), names[name], spine.where
+            )
             local_join(lake)(label_plan(label), rows, path, time_column=AT)
             rows = pq.read_table(path)
     rows = rows.sort_by(_ROW).combine_chunks()
@@ -126,7 +128,7 @@ def _outcomes(
 
 
 def _source(spine: Spine) -> Source:
-    """The table of outcomes as a source whose rows count from their time on."""
+    """Wraps the label table in a source whose rows are available at their event time."""
     table = spine.table
     if isinstance(table, str) or table.at is None:
         return Source("outcomes", table=spine.place, event_time=spine.time)
@@ -150,10 +152,10 @@ def known_outcomes(
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     versions = log.column("version").to_numpy()
     for version in np.unique(versions).tolist():
-        answer = _output_type(platform, model, version)
+        output_type = _output_type(platform, model, version)
         indices = np.flatnonzero(has_label & (versions == version))
-        if answer is not None and len(indices):
-            yield answer, indices, _rows(log.take(indices), labels.take(indices), answer)
+        if output_type is not None and len(indices):
+            yield output_type, indices, _rows(log.take(indices), labels.take(indices), output_type)
 
 
 def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer | None:
@@ -161,8 +163,8 @@ def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer
     with platform.gallery() as gallery:
         package = load_version_package(platform.artifacts(), gallery, (model.family, version))
     if package is not None:
-        answer = package.manifest.answer
-        return answer if answer.kind == model.answer_kind != "retrieval" else None
+        output_type = package.manifest.answer
+        return output_type if output_type.kind == model.answer_kind != "retrieval" else None
     return Answer(model.answer_kind) if model.answer_kind in SINGLE else None
 
 
@@ -181,37 +183,39 @@ def _measure_versions(
 ) -> Iterator[VersionQuality]:
     """Yields the quality metrics for each version and time step."""
     times = log.column("at").cast(pa.int64()).to_numpy()
-    parts = times // period.every if period.every else np.zeros(len(times), dtype=np.int64)
+    buckets = times // period.every if period.every else np.zeros(len(times), dtype=np.int64)
     versions = log.column("version").to_numpy()
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
-    answers = {v: _output_type(platform, model, v) for v in np.unique(versions).tolist()}
-    for version, part in sorted(set(zip(versions.tolist(), parts.tolist(), strict=True))):
-        mask, answer = (versions == version) & (parts == part), answers[version]
+    output_types = {v: _output_type(platform, model, v) for v in np.unique(versions).tolist()}
+    for version, bucket in sorted(set(zip(versions.tolist(), buckets.tolist(), strict=True))):
+        mask, output_type = (versions == version) & (buckets == bucket), output_types[version]
         labeled = pa.array(np.flatnonzero(mask & has_label))
         metrics, expected = dict[str, float | None](), dict[str, float | None]()
-        if answer is not None and len(labeled):
-            metrics = measure(_rows(log.take(labeled), labels.take(labeled), answer), answer)
-        if answer is not None and answer.kind == "probability":
+        if output_type is not None and len(labeled):
+            metrics = measure(
+                _rows(log.take(labeled), labels.take(labeled), output_type), output_type
+            )
+        if output_type is not None and output_type.kind == "probability":
             scores = log.column(PREDICTION).filter(pa.array(mask)).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
                 expected = expected_metrics(scores)
         row: VersionQuality = {
             "version": version,
-            "from": format_time(int(part * period.every if period.every else times[mask].min())),
+            "from": format_time(int(bucket * period.every if period.every else times[mask].min())),
             "predictions": int(mask.sum()),
             "labelled": len(labeled),
             "metrics": metrics,
             "expected": expected,
         }
-        if answer is None:
+        if output_type is None:
             row["remark"] = _UNMEASURABLE_REMARK
         yield row
 
 
-def _rows(log: pa.Table, labels: pa.ChunkedArray, answer: Answer) -> Outcomes:
+def _rows(log: pa.Table, labels: pa.ChunkedArray, output_type: Answer) -> Outcomes:
     requests = log.column("request_id").combine_chunks().dictionary_encode().indices
     return Outcomes(
-        label_values(answer, labels),
-        answer.scores(log.column(PREDICTION)),
+        label_values(output_type, labels),
+        output_type.scores(log.column(PREDICTION)),
         np.asarray(requests, dtype=np.int64),
     )

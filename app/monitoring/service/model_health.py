@@ -37,16 +37,16 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
         phases = defaultdict[str, dict[str, str]](dict)
         for monitor in catalog.list("Monitor"):
             phases[monitor.resource.spec["family"]][monitor.resource.name] = monitor.status.phase
-        deployed = _deployment_facts(platform.home, resources, phases, now)
+        facts_by_family = _deployment_facts(platform.home, resources, phases, now)
         for name in [family] if family else gallery.families():
             version = find_version(gallery, name)
             owner = _owner(resources, version)
             record = platform.home.training_sets / version.lineage.training_set / RECORD
             is_rebuildable = bool(version.lineage.training_set) and record.exists()
-            why = gate_block_reason(catalog, gallery, version)
-            findings = list(examine(version, owner, why, is_rebuildable, now))
-            if use := deployed.get(name):
-                findings += examine_deployment(use, name, version.service, now)
+            gate_failure = gate_block_reason(catalog, gallery, version)
+            findings = list(examine(version, owner, gate_failure, is_rebuildable, now))
+            if facts := facts_by_family.get(name):
+                findings += examine_deployment(facts, name, version.service, now)
             data = [finding.data() for finding in findings]
             rows.append({"model": version.name, "health": score(findings), "findings": data})
     return sorted(rows, key=lambda row: (row["health"], row["model"]))
@@ -67,12 +67,12 @@ def _deployment_facts(
 ) -> dict[str, DeploymentFacts]:
     """Returns each deployment's safeguards and monitoring results, by family."""
     counts = SloLedger(home.levels).recent_counts(WINDOW, now)
-    projects, deployed = projects_in(resources.values()), dict[str, DeploymentFacts]()
+    projects, facts = projects_in(resources.values()), dict[str, DeploymentFacts]()
     for model, (resource, spec) in deployed_models(resources.values()).items():
         project, family = projects[resource.project], resources.get(f"ModelFamily/{spec.family}")
         check = latest_check(home, family.spec["service"] if family else "")
         fallback = spec.fallback
-        deployed[spec.family] = DeploymentFacts(
+        facts[spec.family] = DeploymentFacts(
             tier=project.tier,
             has_rollout=spec.rollout is not None,
             has_fallback=bool(fallback.model) or fallback.constant is not None,
@@ -80,4 +80,4 @@ def _deployment_facts(
             checked=(check["at"], check["mismatches"]) if check and check["values"] else None,
             spent=budget_usage(counts.get(model, Counts()), project.slo.availability),
         )
-    return deployed
+    return facts

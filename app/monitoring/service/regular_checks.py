@@ -26,9 +26,10 @@ _RETRY = 2 * MINUTE
 
 @dataclass(frozen=True, slots=True)
 class RegularChecks:
-    """Maintains a monitor for each deployed model, and starts the most overdue service check.
+    """Reconciles default monitors and schedules feature consistency checks.
 
-    ``check`` starts a check, or returns False if another is still running.
+    ``check`` starts a consistency check for a feature service. It returns False if another check is
+    still running.
     """
 
     platform: Platform
@@ -36,7 +37,7 @@ class RegularChecks:
     check: Callable[[str], bool]
 
     def __call__(self) -> bool:
-        """Returns whether a check was started."""
+        """Syncs monitors and starts the most overdue check. Returns whether a check started."""
         deployments = self.catalog.list("Deployment")
         resources = [stored.resource for stored in deployments]
         if changes := monitors_to_change(resources, self.catalog.list("Monitor")):
@@ -47,19 +48,23 @@ class RegularChecks:
             deployment.name for m, deployment in served_models(resources).items() if m in requests
         }
         services = services_of(self.catalog.resources("ModelFamily"))
-        times = {}
+        due_times = {}
         for stored in deployments:
             service = services.get(stored.resource.spec["family"], "")
             if stored.resource.name in active and service:
-                times[service] = _next_check_time(self.platform.home, service, stored.created_at)
-        due = min(times, key=times.__getitem__, default="")
-        if not due or now < times[due]:
+                due_times[service] = _next_check_time(
+                    self.platform.home, service, stored.created_at
+                )
+        next_service = min(due_times, key=due_times.__getitem__, default="")
+        if not next_service or now < due_times[next_service]:
             return False
-        attempts = _attempts(self.platform.home, due)[0]
-        if not self.check(due):
+        attempts = _attempts(self.platform.home, next_service)[0]
+        if not self.check(next_service):
             return False
         self.platform.home.checks.mkdir(parents=True, exist_ok=True)
-        write_json_atomically(_path(self.platform.home, due), {"count": attempts + 1, "at": now})
+        write_json_atomically(
+            _path(self.platform.home, next_service), {"count": attempts + 1, "at": now}
+        )
         return True
 
 
@@ -69,16 +74,16 @@ def failed_attempts(home: Home, service: str) -> int:
 
 
 def _next_check_time(home: Home, service: str, deployed_at: int) -> int:
-    """Returns when to check a service (UTC µs). Failures back off so that others get a turn."""
-    attempts, at = _attempts(home, service)
+    """Returns when a service's next check is due (UTC µs), backing off after failures."""
+    attempts, attempted_at = _attempts(home, service)
     if attempts:
-        return at + backoff(attempts - 1, _RETRY, DAY)
+        return attempted_at + backoff(attempts - 1, _RETRY, DAY)
     last = latest_check(home, service)
     return (deployed_at if last is None else last["at"]) + DAY
 
 
 def _attempts(home: Home, service: str) -> tuple[int, int]:
-    """How many checks were started since the last result, and when the latest was (UTC µs)."""
+    """Returns the number of attempts since the last result, and the last attempt time (UTC µs)."""
     try:
         attempts = orjson.loads(_path(home, service).read_bytes())
     except (FileNotFoundError, ValueError):

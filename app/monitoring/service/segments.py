@@ -1,4 +1,4 @@
-"""Splits a monitor's rows by a column, and compares each value with its own training rows."""
+"""Builds per-segment histograms, so that each segment is compared with its own baseline."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ from tondo.training.package.baseline import binned_values, bins_of, text_bins, w
 from tondo.training.package.columns import input_values
 
 MAX_SEGMENTS = 50
-"""If a column has more values, those with the most training rows are used."""
+"""The maximum number of segments. The segments with the most training rows are selected."""
 Histograms = Mapping[str, Histogram]
 Edges = tuple[float, ...]
 Texts = tuple[tuple[str, ...], Edges]
-"""The categories of a string column, and the edges between their codes."""
+"""A string column's categories and the bin edges for their integer codes."""
 
 
 def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
-    """A model's training rows. Raises NotFound if they are gone, BadInput for an unknown column.
+    """Loads a model's training rows, because packages store no per-segment histograms.
 
-    A package only has histograms of all rows, so segments need the training set itself.
+    Raises NotFound if the training set was deleted, and BadInput if the segment column is unknown.
     """
     try:
         rows = load_training_set(training_sets / id).table("train")
@@ -39,7 +39,7 @@ def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
     if segment not in rows.column_names:
         names = [name for name in rows.column_names if "__" not in name]
         raise BadInput(
-            f"the monitor splits by {segment!r}, which the training rows do not have",
+            f"the monitor splits by {segment!r}, which is not a column in the training data",
             did_you_mean(segment, names, "columns"),
         )
     return rows
@@ -52,20 +52,24 @@ def segment_histograms(
     columns: Mapping[str, Texts | None],
     coded: Collection[str] = (),
 ) -> tuple[Mapping[str, Histograms], Mapping[str, Histograms]]:
-    """Reference and window histograms with the same edges, by ``column=value``.
+    """Returns matching baseline and window histograms, keyed by ``column=value``.
 
-    Numeric columns use each segment's deciles as edges; string columns use the given edges. The
-    ``coded`` columns have integer codes, so that any other number is new.
+    Numeric columns are binned by each segment's deciles, and string columns use the given edges.
+    ``coded`` lists integer-coded categorical columns, where any unseen code is a new category.
     """
-    parts = dict(_split_by_segment(reference, segment, MAX_SEGMENTS))
+    segments = dict(_split_by_segment(reference, segment, MAX_SEGMENTS))
     baselines = {
-        name: {c: _reference(rows, c, texts, c in coded) for c, texts in columns.items()}
-        for name, rows in parts.items()
+        name: {
+            c: _reference(rows, c, string_bins, c in coded) for c, string_bins in columns.items()
+        }
+        for name, rows in segments.items()
     }
     windows = {
         name: {
-            c: baselines[name][c].count(binned_values(rows, c, texts[0] if texts else None, True))
-            for c, texts in columns.items()
+            c: baselines[name][c].count(
+                binned_values(rows, c, string_bins[0] if string_bins else None, True)
+            )
+            for c, string_bins in columns.items()
         }
         for name, rows in _split_by_segment(window, segment, None)
         if name in baselines
@@ -73,18 +77,20 @@ def segment_histograms(
     return baselines, windows
 
 
-def _reference(rows: pa.Table, column: str, texts: Texts | None, has_codes: bool) -> Histogram:
-    if texts is None:
+def _reference(
+    rows: pa.Table, column: str, string_bins: Texts | None, has_codes: bool
+) -> Histogram:
+    if string_bins is None:
         values = input_values(rows, column)
         bins = bins_of(values)
         return reference_histogram(with_codes(bins, values, is_float=True) if has_codes else bins)
-    return reference_histogram(text_bins(rows.column(column), *texts))
+    return reference_histogram(text_bins(rows.column(column), *string_bins))
 
 
 def _split_by_segment(
     rows: pa.Table, segment: str, limit: int | None
 ) -> Iterator[tuple[str, pa.Table]]:
-    """The rows of each value, the most frequent value first; null is not a segment."""
+    """Yields each segment's name and rows, largest segment first. Null values are skipped."""
     counts = pc.value_counts(rows.column(segment).drop_null().combine_chunks()).to_pylist()
     counts.sort(key=lambda pair: (-pair["counts"], str(pair["values"])))
     for pair in counts[:limit]:

@@ -71,7 +71,7 @@ def check(
 def _rows_by_plan(
     platform: Platform, lake: MaintainedLake, plan: ServicePlan
 ) -> Iterator[tuple[ServicePlan, LoggedRows]]:
-    """Logged rows by their model's plan; a version without a package gets the current plan."""
+    """Groups logged rows by feature plan. Versions without a package use the current plan."""
     plans = {plan.fingerprint: (plan, set[served_log.Version]())}
     with platform.gallery() as gallery:
         for version in served_log.served_versions(lake, plan.name):
@@ -79,21 +79,21 @@ def _rows_by_plan(
             for model_plan in model_plans or [plan]:
                 plans.setdefault(model_plan.fingerprint, (model_plan, set()))[1].add(version)
     for model_plan, versions in plans.values():
-        logged = served_log.logged_rows(lake, model_plan, versions)
-        if logged is not None:
-            yield model_plan, logged
+        log_rows = served_log.logged_rows(lake, model_plan, versions)
+        if log_rows is not None:
+            yield model_plan, log_rows
 
 
 def _compare_with_offline(
-    clock: Clock, lake: MaintainedLake, plan: ServicePlan, logged: LoggedRows
+    clock: Clock, lake: MaintainedLake, plan: ServicePlan, log_rows: LoggedRows
 ) -> consistency.ConsistencyReport:
     snapshots = read_snapshots(plan, lake)
     sources = {
         name: partial(events_of(source, lake).pieces, snapshots[source.table])
         for name, (source, _) in columns_read(plan).items()
     }
-    logged = consistency.comparable_rows(plan, lake, logged, clock.now())
-    return consistency.check_in_chunks(plan, sources, logged, partial(rejoin_events, lake))
+    log_rows = consistency.comparable_rows(plan, lake, log_rows, clock.now())
+    return consistency.check_in_chunks(plan, sources, log_rows, partial(rejoin_events, lake))
 
 
 def _to_result(
@@ -119,15 +119,15 @@ def _to_result(
                 "recomputed_null": c.recomputed_null,
                 "different": c.different,
                 "smape": c.smape,
-                "differences_at_q": later.mismatches,
+                "differences_at_q": at_request_time.mismatches,
             }
-            for c, later in zip(report.at_position, report.at_time, strict=True)
+            for c, at_request_time in zip(report.at_position, report.at_time, strict=True)
         ],
     }
 
 
 def save_check(home: Home, clock: Clock, service: str, values: int, mismatches: int) -> None:
-    """Stores the time and result of a check of a service's served values."""
+    """Stores the result and timestamp of a service's consistency check."""
     path = home.checks / f"{service}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     record: RecordedConsistencyCheck = {
@@ -139,7 +139,7 @@ def save_check(home: Home, clock: Clock, service: str, values: int, mismatches: 
 
 
 def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
-    """The time ``at`` of a service's last check, with its ``values`` and ``mismatches``."""
+    """Returns a service's latest consistency check, or None if it was never checked."""
     path = home.checks / f"{service}.json"
     if not path.exists():
         return None
@@ -148,25 +148,25 @@ def latest_check(home: Home, service: str) -> RecordedConsistencyCheck | None:
 
 
 def consistency_gate(home: Home, clock: Clock, service: str, within: int) -> ValidationVerdict:
-    """Allows a new version only after a recent check of its service without mismatches.
+    """Blocks a new version unless its feature service passed a recent consistency check.
 
-    A refusal is temporary, so the gate is retried every minute.
+    The block is temporary: the gate is reevaluated every minute.
     """
     hint, last = f"Run: tondo features check {service}", latest_check(home, service)
     if last is None:
         return ValidationVerdict(
             f"the served features of {service} have not been checked", hint, again=True
         )
-    time, why = format_time(last["at"]), ""
+    time, reason = format_time(last["at"]), ""
     if not last["values"]:
-        why = f"the last check of {service} ({time}) found no served values to compare"
+        reason = f"the last check of {service} ({time}) found no served values to compare"
     elif last["mismatches"]:
-        wrong = f"{last['mismatches']} of {last['values']} served features of {service}"
-        why = f"{wrong} were wrong in the last check ({time})"
+        subject = f"{last['mismatches']} of {last['values']} served features of {service}"
+        reason = f"{subject} were wrong in the last check ({time})"
     elif clock.now() - last["at"] > within:
-        why = f"the served features of {service} were last checked at {time}"
-        why += f", more than {duration(within)} ago"
-    return ValidationVerdict(why, hint, again=True) if why else ValidationVerdict()
+        reason = f"the served features of {service} were last checked at {time}"
+        reason += f", more than {duration(within)} ago"
+    return ValidationVerdict(reason, hint, again=True) if reason else ValidationVerdict()
 
 
 def record_of(
@@ -178,8 +178,9 @@ def record_of(
 ) -> PredictionRecord:
     """Returns the model version, degradation level and feature values of a logged request.
 
-    ``has_recomputed`` adds to each feature its value ``recomputed`` from the history of events, and
-    whether that is the ``same``; None if it cannot be compared any more. Raises NotFound.
+    If ``has_recomputed`` is true, each feature also includes ``recomputed``, its offline value, and
+    ``same``, which is whether the values match, or None if they can no longer be compared. Raises
+    NotFound if the request is not in the log.
     """
     lake = platform.lake()
     row = logged_row(lake, request, is_visible)
@@ -211,7 +212,7 @@ def record_of(
 
 
 def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, RecomputedFeature]:
-    """The value of each feature from exactly the events that the request could see."""
+    """Recomputes each feature from only the events that were online when it was served."""
     version = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
         plans = served_log.load_version_plans(platform.artifacts(), gallery, version)
@@ -222,23 +223,23 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
             "Features can be recomputed only for versions whose package still exists.",
         )
     land(platform, platform.library())
-    logged = consistency.comparable_rows(
+    log_rows = consistency.comparable_rows(
         plan, lake, served_log.as_logged(row, plan), platform.clock.now()
     )
-    events = {view.role: _events(lake, view, logged) for view in plan.views}
-    offline = consistency.recompute_outputs(plan, events, logged, partial(rejoin_events, lake))
+    events = {view.role: _events(lake, view, log_rows) for view in plan.views}
+    offline = consistency.recompute_outputs(plan, events, log_rows, partial(rejoin_events, lake))
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
-        comparison = consistency.compare(output.column, logged, offline.column(output.column))
-        same = comparison.mismatches == 0 if comparison.rows else None
+        comparison = consistency.compare(output.column, log_rows, offline.column(output.column))
+        is_match = comparison.mismatches == 0 if comparison.rows else None
         value = offline.column(output.column)[0].as_py()
-        features[output.column] = {"recomputed": value, "same": same}
+        features[output.column] = {"recomputed": value, "same": is_match}
     return features
 
 
-def _events(lake: Lake, view: ViewPlan, logged: LoggedRows) -> pa.Table:
+def _events(lake: Lake, view: ViewPlan, log_rows: LoggedRows) -> pa.Table:
     """Returns a view's events for the entity in the logged row."""
-    source, keys = view.view.source, logged.spine.select(view.key_columns).to_pylist()[0]
+    source, keys = view.view.source, log_rows.spine.select(view.key_columns).to_pylist()[0]
     where = [
         Condition(column, "==", value)
         for column, value in zip(view.view.entity.keys, keys.values(), strict=True)

@@ -23,7 +23,7 @@ from tondo.training.package import Package
 def served_rows(
     lake: MaintainedLake, package: Package, version: int, window: tuple[int, int]
 ) -> pa.Table:
-    """The served features of a window (UTC µs), with the entity keys and request fields.
+    """Returns the features, entity keys and request fields logged in a window (UTC µs).
 
     Raises NotFound if the version has never logged a prediction.
     """
@@ -36,7 +36,7 @@ def served_rows(
             f"{family}:{version} has no logged predictions",
             "Send it some requests, or compare labeled rows instead (rows: labelled).",
         )
-    # Versions with other types of features have tables of their own, without rows of this one.
+    # Skip empty tables, which may belong to versions with an incompatible schema.
     rows = pa.concat_tables([table for table in tables if table.num_rows] or tables[:1])
     spine = spine_of(rows, plan).drop_columns([AT])
     for name in spine.column_names:
@@ -68,7 +68,7 @@ def read_predictions(
 
 
 def keep_inputs(platform: Platform) -> None:
-    """Adds what the replicas have counted to the ledger.
+    """Collects the replicas' input histograms and stores them in the ledger.
 
     Raises Unavailable if any replica did not respond, after saving the other counts.
     """
@@ -78,10 +78,10 @@ def keep_inputs(platform: Platform) -> None:
     if cluster is None:
         return
     connect(cluster)
-    counts, silent = take_inputs(platform.settings.serving.places)
+    counts, unresponsive = take_inputs(platform.settings.serving.places)
     InputLedger(platform.home.inputs).add(counts, platform.clock.now())
-    if silent:
-        raise Unavailable(f"{silent} replicas did not report their inputs", "Try again.")
+    if unresponsive:
+        raise Unavailable(f"{unresponsive} replicas did not report their inputs", "Try again.")
 
 
 def input_histograms(
@@ -91,13 +91,13 @@ def input_histograms(
 
     The histograms are None if the stored counts do not cover the window.
     """
-    (start, end), missing = window, ""
+    (start, end), warning = window, ""
     ends_now = platform.clock.now() - end < MINUTE
     try:
         keep_inputs(platform)
-    except Exception as error:  # what was counted before is still worth a comparison
-        missing = f"the latest requests may be missing: {error}"
+    except Exception as error:  # fall back to the counts that are already stored
+        warning = f"the latest requests may be missing: {error}"
     now = platform.clock.now()
     if ends_now:  # the counts were stored at this moment, which may be in the ledger's next span
         end = max(end, now + 1)
-    return InputLedger(platform.home.inputs).seen(digest, start, end, now), missing
+    return InputLedger(platform.home.inputs).seen(digest, start, end, now), warning

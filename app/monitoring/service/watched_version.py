@@ -17,29 +17,29 @@ from tondo.training.gallery import Gallery, ModelVersion
 def watched_version(
     catalog: Catalog, gallery: Gallery, monitor: Resource
 ) -> tuple[ModelVersion, list[str]]:
-    """The version that a monitor compares with, and remarks on the deployments that serve others.
+    """Returns a monitor's baseline version, plus notes on deployments serving other versions.
 
-    A default monitor watches what its deployment serves. Any other watches the champion, or
-    without one, the newest version that is served. Raises NotFound if there is neither.
+    A default monitor uses its deployment's version. Other monitors use the champion, falling back
+    to the newest served version. Raises NotFound if neither exists.
     """
-    family, served = monitor.spec["family"], {}
-    for stored in catalog.list("Deployment"):
-        if stored.resource.spec["family"] == family:
+    family, served_versions = monitor.spec["family"], {}
+    for deployment in catalog.list("Deployment"):
+        if deployment.resource.spec["family"] == family:
             with suppress(NotFound):  # it has no version yet, so no requests either
-                served[stored.resource.name] = _served_version(gallery, stored)
-    defaults = {default_name(name): version for name, version in served.items()}
+                served_versions[deployment.resource.name] = _served_version(gallery, deployment)
+    defaults = {default_name(name): version for name, version in served_versions.items()}
     if is_default_monitor(monitor) and monitor.name in defaults:
         version = defaults[monitor.name]
     else:
         try:
             version = production_version(catalog, gallery, family)
         except NotFound:
-            if not served:
+            if not served_versions:
                 raise
-            version = max(served.values(), key=lambda each: each.version)
+            version = max(served_versions.values(), key=lambda each: each.version)
     remarks = [
         f"excludes requests to {name}, which serves version {other.version}"
-        for name, other in served.items()
+        for name, other in served_versions.items()
         if other.version != version.version
     ]
     return version, remarks

@@ -1,4 +1,4 @@
-"""Pure functions that find proxy downtime and estimate how many requests it failed."""
+"""Pure functions that detect proxy downtime and estimate the requests lost to it."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ class Downtime(NamedTuple):
 
 
 def downtime_in(reports: Sequence[Report], start: int, end: int) -> Iterator[Downtime]:
-    """Yields the periods between ``start`` and ``end`` in which proxies were down, in order.
+    """Yields the periods of proxy downtime between ``start`` and ``end``, in order.
 
-    Nodes come and go, so a proxy counts only from its first response to its last report. While
-    there is no proxy, the whole platform is down.
+    Nodes can join and leave the cluster, so each proxy is considered only between its first
+    response and its last report. A period with no proxies counts as a full outage.
     """
     proxies = [report for report in reports if report.up and report.at > start]
     times = {time for proxy in proxies for period in (*proxy.up, (proxy.at,)) for time in period}
@@ -43,16 +43,18 @@ def _is_up(proxy: Report, time: int) -> bool:
 
 
 def estimates(
-    periods: Iterable[Downtime], rates: Mapping[str, float], cuts: Sequence[int]
+    periods: Iterable[Downtime], rates: Mapping[str, float], boundaries: Sequence[int]
 ) -> Iterator[tuple[int, str, int]]:
     """Yields the time, model and number of lost requests, given request rates per µs.
 
-    Periods are split at the times in ``cuts``, so that a long outage does not count as one moment.
+    Periods are split at ``boundaries`` to spread a long outage's failures over time.
     """
     elapsed = 0.0
-    for start, end, share in periods:
-        for left, right in pairwise([start, *(cut for cut in cuts if start < cut < end), end]):
-            before, elapsed = elapsed, elapsed + (right - left) * share
+    for start, end, fraction in periods:
+        for left, right in pairwise(
+            [start, *(cut for cut in boundaries if start < cut < end), end]
+        ):
+            before, elapsed = elapsed, elapsed + (right - left) * fraction
             for model, rate in rates.items():
                 # Rounding the running total keeps rare requests from vanishing in each part.
                 if failed := round(rate * elapsed) - round(rate * before):

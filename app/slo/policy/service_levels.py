@@ -11,7 +11,7 @@ WINDOW = 30 * DAY
 RECENT = HOUR
 """The window over which the burn rate is measured."""
 FROZEN_TIERS = (1, 2)
-"""The tiers whose new versions wait while the error budget is spent."""
+"""The tiers in which rollouts are frozen while the error budget is exhausted."""
 _MIN_FAILURES = 10
 """With fewer observed or allowed failures than this, the failure rate is mostly noise."""
 
@@ -26,7 +26,7 @@ class Counts:
 
     @property
     def requests(self) -> int:
-        """All requests for which the service is responsible."""
+        """The total number of requests that count toward the SLO."""
         return self.answered + self.failed
 
     @property
@@ -35,7 +35,7 @@ class Counts:
         return self.late >= _MIN_FAILURES and self.late > self.answered / 100
 
     def since(self, before: Counts) -> Counts:
-        """The requests that came after ``before``."""
+        """Returns the increase in counts since the ``before`` snapshot."""
         return Counts(
             self.answered - before.answered, self.failed - before.failed, self.late - before.late
         )
@@ -43,10 +43,10 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """The requests to a model in a period of this ``length``, and its downtime (both in µs).
+    """A model's request counts and downtime over an SLO window. Durations are in µs.
 
-    The failed requests include those ``estimated`` for the downtime. If the end of the period is
-    ``unobserved`` (µs), nobody knows whether the platform was up.
+    ``estimated`` is the number of failures that were inferred from downtime rather than observed.
+    ``unobserved`` is the time at the end of the window for which no monitoring data exists.
     """
 
     counts: Counts
@@ -60,39 +60,40 @@ class Period:
         """The fraction of requests that succeeded, or None if unknown or there were none."""
         if self.unobserved or not self.counts.requests:
             return None
-        share = self.counts.answered / self.counts.requests
+        success_rate = self.counts.answered / self.counts.requests
         if self.downtime and not self.estimated:  # requests were too rare for an estimate
-            return share * max(1 - self.downtime / self.length, 0.0)
-        return share
+            return success_rate * max(1 - self.downtime / self.length, 0.0)
+        return success_rate
 
     def spent(self, target: float) -> float | None:
         """Returns the fraction of the error budget used, given the availability SLO.
 
-        None if requests are too few to judge, or if downtime without an estimate violated the SLO.
+        Returns None if there are too few requests, or if the SLO was violated by downtime whose
+        lost requests could not be estimated.
         """
-        used, measured = budget_usage(self.counts, target), self.availability
+        usage, availability = budget_usage(self.counts, target), self.availability
         is_uncounted = bool(self.downtime) and not self.estimated
-        if is_uncounted and used is not None and measured is not None:
-            return None if used < 1 and measured < target else used
-        return used
+        if is_uncounted and usage is not None and availability is not None:
+            return None if usage < 1 and availability < target else usage
+        return usage
 
 
-def percent(share: float) -> str:
+def percent(fraction: float) -> str:
     """Formats a fraction with enough digits for five nines. Only exactly 1 is shown as 100%."""
-    return f"{share if share >= 1 else min(share, 0.99999):.3%}"
+    return f"{fraction if fraction >= 1 else min(fraction, 0.99999):.3%}"
 
 
 def budget_usage(counts: Counts, availability: float) -> float | None:
     """Returns the fraction of the error budget used, which can exceed 1.
 
-    None if there are too few requests to judge.
+    Returns None if there are too few requests for a meaningful result.
     """
-    allowed = counts.requests * (1 - availability)
-    if not counts.requests or (0 < counts.failed < _MIN_FAILURES and allowed < _MIN_FAILURES):
+    budget = counts.requests * (1 - availability)
+    if not counts.requests or (0 < counts.failed < _MIN_FAILURES and budget < _MIN_FAILURES):
         return None
-    return counts.failed / (allowed or 1)
+    return counts.failed / (budget or 1)
 
 
 def is_spent(counts: Counts, availability: float) -> bool:
-    """Whether the requests of the ``WINDOW`` have used up their error budget."""
+    """Returns whether the error budget is exhausted. ``counts`` must cover the SLO window."""
     return (budget_usage(counts, availability) or 0) >= 1

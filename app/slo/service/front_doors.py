@@ -20,12 +20,12 @@ from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.models.desired import load_state
 
 _REPORT_TTL = 10 * MINUTE
-"""A report this much older than the newest report is removed once it has been read."""
+"""How far a proxy's report may lag behind the newest report before it is deleted."""
 _LAST_REPORT_TIMEOUT_S = 15.0
 
 
 def counts_at_proxy() -> bool:
-    """Whether the cluster that runs this process counts requests at HAProxy."""
+    """Returns whether the current cluster counts requests in HAProxy."""
     return haproxy_binary() is not None and observes_haproxy(os.environ)
 
 
@@ -42,7 +42,7 @@ def publish_saved_state(home: Home) -> None:
 
 
 def read_last_counts(clock: Clock, levels: SloLedger) -> bool:
-    """Adds the proxies' counts to the ledger; returns whether all of them were up to date."""
+    """Flushes the proxies' counts to the ledger. Returns whether every proxy reported in time."""
     is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
     levels.observe(doors.reports(), clock.now())
     return is_complete
@@ -57,12 +57,12 @@ class ProxySync:
     _published: int = 0
 
     def follow(self) -> None:
-        """Publishes what is deployed if that has changed, and reads all reports."""
+        """Publishes deployment changes to the proxies and adds their reports to the ledger."""
         with suppress(FileNotFoundError):
-            changed = self.platform.home.serving_state.stat().st_mtime_ns
-            if changed != self._published:
+            mtime = self.platform.home.serving_state.stat().st_mtime_ns
+            if mtime != self._published:
                 publish_saved_state(self.platform.home)
-                self._published = changed
+                self._published = mtime
         reports = doors.reports()
         self.levels.observe(reports, self.platform.clock.now())
         newest = max((report.at for report in reports), default=0)

@@ -20,13 +20,13 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 
 RequestCounters = Mapping[str, Mapping[str, Sequence[int]]]
-"""Cumulative answered, failed and late requests, by replica or proxy and then by model."""
+"""Cumulative (successful, failed, late) request counts, by replica or proxy and then model."""
 _Row = tuple[int, str, int, int, int]
-"""Time, model, and answered, failed and late requests."""
+"""A (timestamp, model, successful, failed, late) row of request counts."""
 SPAN = 5 * MINUTE
 """The interval that one row covers. After a day, rows are merged into hours."""
 _FORMAT = 2
-"""Format 1 has no number and no tables for downtime; opening the file adds them."""
+"""The schema version. Opening an unnumbered (version 1) file adds the downtime tables."""
 _RETENTION = 90 * DAY
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS spans (
@@ -46,7 +46,7 @@ CREATE TABLE IF NOT EXISTS estimates (
     at INTEGER, model TEXT, failed INTEGER, PRIMARY KEY (at, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, counts BLOB);
 """
-"""``readings`` has the new requests of the last minute. Those of proxies have an ``uptime``."""
+"""``readings`` stores the last minute's count increments. Only proxy readings set ``uptime``."""
 _REFRESH_INTERVALS = {RECENT: SPAN, WINDOW: HOUR}
 """The windows that have running totals, and how often each total is recomputed."""
 _ADD = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
@@ -58,10 +58,11 @@ _MERGE = f"""INSERT INTO spans
 
 @dataclass(frozen=True, slots=True)
 class Coverage:
-    """Until when (UTC µs) requests were observed, and the downtime of the last ``WINDOW``.
+    """The extent of request monitoring and the downtime within the SLO window.
 
-    ``estimates`` has the failures that were estimated for that downtime, by model: those of the
-    last ``RECENT`` and of the ``WINDOW``. ``rates`` are the requests per µs before ``until``.
+    ``until`` is the time of the last observation (UTC µs). ``estimates`` contains the failures
+    inferred from downtime, keyed by window (``RECENT`` or ``WINDOW``) and then by model. ``rates``
+    is each model's request rate (per µs) just before ``until``.
     """
 
     until: int | None = None
@@ -71,7 +72,7 @@ class Coverage:
 
 
 class SloLedger:
-    """Adds up the counts of proxies and replicas, and the failures estimated for downtime."""
+    """Aggregates proxy and replica request counts, plus failures estimated from downtime."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -80,7 +81,7 @@ class SloLedger:
         self._lock = threading.Lock()
 
     def add(self, read: RequestCounters, now: int) -> None:
-        """Adds what replicas have counted since they were last read (``now`` in UTC µs)."""
+        """Records the increase in the replicas' counters since the last call. ``now`` is UTC µs."""
         with self._write_transaction(read, now) as db:
             _record_reading(db, _add_new(db, read, now), now, uptime=None)
 
@@ -121,7 +122,7 @@ class SloLedger:
                     _sum(db, length, now)
 
     def _compact(self, db: sqlite3.Connection, now: int) -> None:
-        """Merges and removes old rows, and forgets replicas that have been gone for hours."""
+        """Downsamples old rows, and deletes expired rows and inactive replicas."""
         replicas = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
         last_seen = {replica: self._seen.get(replica, self._first_write) for replica in replicas}
         expired = [(replica,) for replica, at in last_seen.items() if at < self._tidied - HOUR]
@@ -168,7 +169,7 @@ class SloLedger:
         return [(span, Counts(*counts)) for span, *counts in self._read(query, model, at)]
 
     def last_minute(self, now: int) -> dict[str, Counts]:
-        """The requests that were counted in the last minute, for the models with failures."""
+        """Returns the last minute's request counts for each model that had failures."""
         if not self._read("SELECT 1 FROM readings WHERE at > ? AND failed LIMIT 1", now - MINUTE):
             return {}
         answered, failed = Counter[str](), Counter[str]()
@@ -179,7 +180,10 @@ class SloLedger:
         return {model: Counts(answered[model], count) for model, count in failed.items() if count}
 
     def coverage(self, now: int, *, has_rates: bool = False) -> Coverage:
-        """Returns the observed period and its downtime. Rates are slow to compute, so optional."""
+        """Returns the observed period and its downtime.
+
+        Request rates are slow to compute, so they are included only if ``has_rates`` is true.
+        """
         if not self._path.exists():
             return Coverage()
         with transaction(self._path, _SCHEMA) as db:
@@ -199,7 +203,7 @@ class SloLedger:
 
 
 def _add_new(db: sqlite3.Connection, counters: RequestCounters, now: int) -> list[_Row]:
-    """Adds what has been counted since the last read, and returns it."""
+    """Stores and returns the counter increments since the previous reading."""
     rows, totals = list[_Row](), []
     query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
     for replica, models in counters.items():
@@ -207,7 +211,7 @@ def _add_new(db: sqlite3.Connection, counters: RequestCounters, now: int) -> lis
         for model, counts in models.items():
             before = previous.get(model, (0, 0, 0))
             answered, failed, late = (new - old for new, old in zip(counts, before, strict=True))
-            # Fewer than before means that another writer has added a later report.
+            # A negative delta means that another writer already stored a newer report.
             if (answered or failed or late) and min(answered, failed, late) >= 0:
                 rows.append((now // SPAN * SPAN, model, answered, failed, late))
                 totals.append((replica, model, *counts))
@@ -241,7 +245,7 @@ def _record_reading(
 
 
 def _rates(db: sqlite3.Connection) -> dict[str, float]:
-    """The requests per µs to each model in the last minute of uptime."""
+    """Returns each model's request rate (per µs) over the last minute of uptime."""
     requests, total = Counter[str](), 0.0
     for uptime, counts in db.execute("SELECT uptime, counts FROM readings WHERE uptime NOT NULL"):
         total += uptime
@@ -254,15 +258,17 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
         extend = "UPDATE downtime SET until = ? WHERE until = ? AND share = ?"
         if not db.execute(extend, (end, start, share)).rowcount:
             db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, share))
-    # Older parts are longer, or a month's outage of 5,000 models would take millions of rows.
+    # Use coarser buckets for older downtime, or a long outage could produce millions of rows.
     steps = ((DAY, _RETENTION), (HOUR, DAY), (SPAN, RECENT + SPAN))
-    cuts = {cut for step, back in steps for cut in range((now - back) // step * step, now, step)}
-    failures = estimates(periods, _rates(db), sorted(cuts))
+    boundaries = {
+        cut for step, lookback in steps for cut in range((now - lookback) // step * step, now, step)
+    }
+    failures = estimates(periods, _rates(db), sorted(boundaries))
     rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
     _add_rows(db, rows, now)
     upsert = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
-    parts = [(at, model, failed) for at, model, _, failed, _ in rows]
-    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {upsert}", parts)
+    estimate_rows = [(at, model, failed) for at, model, _, failed, _ in rows]
+    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {upsert}", estimate_rows)
 
 
 def _estimated_failures(db: sqlite3.Connection, length: int, now: int) -> dict[str, int]:
@@ -279,7 +285,7 @@ def _observed_until(db: sqlite3.Connection) -> int | None:
 
 
 def _start_of_sum(db: sqlite3.Connection, length: int, now: int) -> int:
-    """The first span that ``recent_counts`` counts (UTC µs)."""
+    """Returns the start time (UTC µs) of a window's running total."""
     at = _summed_at(db, length)
     return ((at if now - at < 2 * _REFRESH_INTERVALS[length] else now) - length) // SPAN * SPAN
 
@@ -291,7 +297,7 @@ def _summed_at(db: sqlite3.Connection, length: int) -> int:
 
 
 def _sum(db: sqlite3.Connection, length: int, now: int) -> None:
-    """Adds up the requests of the last ``length``."""
+    """Recomputes the running totals for the window of ``length`` µs."""
     db.execute("DELETE FROM sums WHERE length = ?", (length,))
     total = "SELECT ?, model, SUM(answered), SUM(failed), SUM(late) FROM spans"
     since = (now - length) // SPAN * SPAN
