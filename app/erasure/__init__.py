@@ -1,1 +1,1 @@
-"""Erases all data about one entity, and writes a proof."""
+"""Erases all data about one entity and records a proof of erasure."""

@@ -27,7 +27,7 @@ def erase(
     ],
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     across_projects: Annotated[
-        bool, typer.Option("--across-projects", help="Also erase in other projects that use it.")
+        bool, typer.Option("--across-projects", help="Erase in all projects using the entity.")
     ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only list the affected projects and tables.")
@@ -94,28 +94,28 @@ def erase(
         raise typer.Exit(1)
 
 
-def _format_plan(scope: ErasurePlan) -> str:
+def _format_plan(plan: ErasurePlan) -> str:
     lines = [
-        f"projects: {', '.join(scope['projects']) or 'none'}",
-        f"tables: {', '.join(scope['tables']) or 'none'}",
+        f"projects: {', '.join(plan['projects']) or 'none'}",
+        f"tables: {', '.join(plan['tables']) or 'none'}",
     ]
-    if scope["predictionLogs"]:
-        lines.append(f"prediction logs to search: {', '.join(scope['predictionLogs'])}")
-    if scope["trainingSets"]:
-        lines.append(f"training sets: {', '.join(scope['trainingSets'])}")
-    if scope["undecided"]:
-        lines.append(f"undecided (use --include or --exclude): {', '.join(scope['undecided'])}")
-    if scope["materializeAgain"]:
-        lines.append(_format_materialize_warning(scope["materializeAgain"]))
-    if scope["acrossProjects"]:
+    if plan["predictionLogs"]:
+        lines.append(f"prediction logs to search: {', '.join(plan['predictionLogs'])}")
+    if plan["trainingSets"]:
+        lines.append(f"training sets: {', '.join(plan['trainingSets'])}")
+    if plan["undecided"]:
+        lines.append(f"undecided (use --include or --exclude): {', '.join(plan['undecided'])}")
+    if plan["materializeAgain"]:
+        lines.append(_format_materialize_warning(plan["materializeAgain"]))
+    if plan["acrossProjects"]:
         lines.append("This erasure needs --across-projects.")
     return "\n".join([*lines, "Nothing was erased."])
 
 
 def _format_materialize_warning(views: list[str]) -> str:
     return (
-        f"In {', '.join(views)}, other entities can have the key as a value. "
-        "They lose these online features until you materialize again."
+        f"In {', '.join(views)}, other entities' features may contain the key. "
+        "Those online features will be unavailable until you materialize again."
     )
 
 

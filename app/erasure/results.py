@@ -1,4 +1,4 @@
-"""The plan and the proof of an erasure. Proofs from earlier releases lack some keys."""
+"""Result types for erasure plans and proofs. Proofs from older releases omit some fields."""
 
 from collections.abc import Sequence
 from typing import Literal, NotRequired, final
@@ -9,7 +9,10 @@ from tondo.app.backup.results import ErasedBackup
 
 
 class ErasurePlan(TypedDict):
-    """The data an erasure would affect. ``undecided`` tables may hold another entity's keys."""
+    """The data that an erasure would affect.
+
+    ``undecided`` lists locations where the key may identify a different entity.
+    """
 
     entity: str
     projects: list[str]
@@ -22,7 +25,11 @@ class ErasurePlan(TypedDict):
 
 
 class ErasedPlace(TypedDict):
-    """A cleaned table, log or store: files ``looked`` at, ``rows`` removed, ``bytes`` replaced."""
+    """The result of erasing an entity from one table, log or store.
+
+    ``looked`` counts the files inspected, ``rows`` the rows removed, and ``bytes`` the bytes
+    replaced.
+    """
 
     kind: str
     name: str
@@ -41,7 +48,7 @@ class ErasureRecheck(TypedDict):
 
 
 class CompletedKeySearch(TypedDict):
-    """A byte-by-byte search for the erased key; ``found`` counts the files that may have it."""
+    """The result of a byte-level search for the key. ``found`` counts possibly matching files."""
 
     done: Literal[True]
     files: int

@@ -1,4 +1,4 @@
-"""The route for proofs of erasure."""
+"""The API route that lists erasure proofs."""
 
 from __future__ import annotations
 
@@ -18,15 +18,16 @@ routes = Routes("Observations")
 def erasures(platform: PlatformDep, who: Caller) -> list[ErasureRecord]:
     """Lists erasure proofs, newest first."""
     project_of = subject_project_lookup(platform)
-    may_see = partial(who.may, Role.VIEWER)
+    can_view = partial(who.may, Role.VIEWER)
     visible_proofs = [
         proof
         for proof in proofs(platform.home.erasures)
-        if any(map(may_see, [project_of(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
+        if any(map(can_view, [project_of(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
     ]
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}
-    sees_all = all(map(may_see, projects - {""}))
+    can_view_all = all(map(can_view, projects - {""}))
     return [
-        proof if sees_all else redact_proof(proof, may_see) for proof in reversed(visible_proofs)
+        proof if can_view_all else redact_proof(proof, can_view)
+        for proof in reversed(visible_proofs)
     ]

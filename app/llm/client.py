@@ -20,7 +20,7 @@ else:
 
 
 class LlmMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for the GenAI Gateway."""
+    """GenAI Gateway methods shared by ``Store`` and ``Remote``."""
 
     def llm_models(self) -> Listing[LlmModel]:
         """Lists the gateway's models with their targets and policies."""

@@ -1,4 +1,4 @@
-"""The GenAI Gateway: its models, keys, spending and prompts."""
+"""API operations for the GenAI Gateway's models, keys, spending and prompts."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class NewLlmKey(BaseModel):
     usd_per_month: Annotated[float, Field(ge=0)] = 0.0
     requests_per_minute: Annotated[int, Field(ge=0)] = 0
     tokens_per_minute: Annotated[int, Field(ge=0)] = 0
-    days: Annotated[int, Field(ge=0, description="Days until it expires.")] = 0
+    days: Annotated[int, Field(ge=0, description="The key's lifetime in days.")] = 0
 
 
 class Prompt(BaseModel):
@@ -209,7 +209,7 @@ def promote_prompt(
 
 
 def resolve_prompt(platform: Platform, who: Identity, reference: str) -> PromptTemplate:
-    """The prompt ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``. Raises NotFound."""
+    """Looks up a prompt by ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``, or raises NotFound."""
     from tondo.app.llm.service.assembly import open_prompts
 
     name, _, version = reference.replace(SLASH, "/").partition("@")
@@ -222,12 +222,12 @@ def resolve_prompt(platform: Platform, who: Identity, reference: str) -> PromptT
 
 
 @contextmanager
-def _reraise_as(kind: type[TondoError]) -> Iterator[None]:
+def _reraise_as(error_type: type[TondoError]) -> Iterator[None]:
     """Re-raises a GatewayError as the given Tondo error type."""
     try:
         yield
     except GatewayError as error:
-        raise kind(error.what, error.hint) from None
+        raise error_type(error.what, error.hint) from None
 
 
 def _keys(platform: Platform) -> LlmKeyFile:

@@ -27,14 +27,14 @@ Changes = TypeVar("Changes", "ChangeSet", "ProjectDiff")
 
 @dataclass(frozen=True, slots=True)
 class PendingChange:
-    """A plan that can be shown before it is applied."""
+    """A planned change that can be reviewed before it is applied."""
 
     planned: ChangeSet
     _apply: Callable[[int, str], ChangeSet]
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing to change."""
+        """Whether the plan contains no changes."""
         return all(change["action"] == "unchanged" for change in self.planned["changes"])
 
     def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
@@ -49,7 +49,7 @@ class PendingChange:
 
 
 class ProjectMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for planning and applying projects."""
+    """Plan, apply and undo methods shared by ``Store`` and ``Remote``."""
 
     def plan(self, *paths: str | Path) -> ChangeSet:
         """Returns the changes that applying these project directories or files would make."""

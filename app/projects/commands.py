@@ -48,15 +48,15 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for con
 
 
 def plan(paths: Paths, output: OutputOption = Output.table) -> None:
-    """Show what apply would change, and the consequences."""
+    """Preview the changes that tondo apply would make and their consequences."""
     planned = current_client().plan(*paths)
     show_one(planned, output, lambda: plan_text(planned))
 
 
 def diff(paths: Paths, output: OutputOption = Output.table) -> None:
-    """Show field by field what apply would change.
+    """Show a field-level diff between local files and the applied resources.
 
-    Exits with 0 if there is no difference, with 1 if there is one, and with 2 on an error.
+    Exits with 0 if they match, 1 if they differ, and 2 on error.
     """
     with usage(TondoError):  # exit code 1 is reserved for differences
         changes = current_client().diff(*paths)
@@ -78,7 +78,7 @@ def apply(
         ),
     ] = None,
 ) -> None:
-    """Apply the definitions and resources of projects."""
+    """Create, update or delete resources to match the project files."""
     change = current_client().change(*paths)
     if change.is_empty:
         lines = [f"! {warning}" for warning in change.planned["warnings"]]
@@ -100,13 +100,13 @@ def undo(
         int | None,
         typer.Option(min=1, metavar="GENERATION", help="Defaults to the previous generation."),
     ] = None,
-    reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
+    reason: Annotated[str, typer.Option(help="A reason to record in the audit log.")] = "",
     yes: YesOption = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Restore an earlier spec of a resource, or a deleted resource.
+    """Roll back a resource to an earlier spec, or restore a deleted resource.
 
-    The spec becomes a new generation, after the same checks as with apply.
+    The restored spec is validated as in tondo apply and saved as a new generation.
     """
     kind, name = parse_address(address)
     preview = current_client().undo(kind, name, to, dry_run=True)
@@ -125,7 +125,7 @@ def undo(
 
 
 def plan_text(planned: ChangeSet) -> str:
-    """A plan as text: the changes with their consequences, then the counts."""
+    """Formats a plan's changes, consequences, warnings and totals for the terminal."""
     lines = []
     for change in planned["changes"]:
         if change["action"] == "unchanged":
@@ -171,7 +171,7 @@ def _format_fingerprints(change: ResourceChange) -> str:
 
 
 def parse_address(parts: Sequence[str]) -> tuple[str, str]:
-    """The kind and name in ``KIND/NAME`` or ``KIND NAME``. Raises Usage."""
+    """Parses ``KIND/NAME`` or ``KIND NAME`` into a kind and a name. Raises Usage if invalid."""
     text = "/".join(parts)
     kind, slash, name = text.partition("/")
     if not (slash and kind and name) or name.count("/") > 1:

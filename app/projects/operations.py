@@ -35,7 +35,7 @@ Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
 
 class Wanted(BaseModel):
-    """Resources in the form of ``tondo get -o json``."""
+    """The desired resources, in the format that ``tondo get -o json`` prints."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -50,13 +50,13 @@ class Wanted(BaseModel):
     @field_validator("resources", mode="wrap")
     @classmethod
     def _keep_loaded(cls, value: Any, validate: ValidatorFunctionWrapHandler) -> Any:
-        """Resources that this process has loaded are not subject to the size limit of requests."""
+        """Skips validation, including the size limit, for resources loaded in this process."""
         is_loaded = isinstance(value, list) and all(isinstance(each, Resource) for each in value)
         return value if is_loaded else validate(value)
 
 
 class Application(Wanted):
-    """Resources to apply."""
+    """A request to apply resources."""
 
     planned_at: Annotated[
         int | None,
@@ -131,7 +131,7 @@ def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
 def _parse_resources(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
     """Parses and validates the requested resources, attaching any known local source paths.
 
-    A plan reveals nothing about projects that the caller may not see.
+    A plan reveals nothing about projects that the caller cannot access.
     """
     resources = resolve_resources(platform, who, wanted.resources)
     _check_whole(wanted.whole, resources)

@@ -1,4 +1,4 @@
-"""Results of the operations that compare and undo changes."""
+"""Result types for the diff and undo operations."""
 
 from typing_extensions import TypedDict
 

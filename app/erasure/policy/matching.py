@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Match(IntEnum):
-    """The result of searching bytes for a key. A file's result is its highest match."""
+    """The result of searching bytes for a key. For a file, the strongest match wins."""
 
     NONE = 0
     OTHER = 1
@@ -28,7 +28,7 @@ class KeyMatcher:
         }
 
     def match(self, data: Any, *, is_value: bool = False) -> Match:
-        """Searches a file's bytes, or with ``is_value`` a single decoded value."""
+        """Searches a file's bytes for the key, or a decoded value if ``is_value`` is true."""
         result = Match.NONE
         for match in self._matches(data, is_value):
             result = max(result, match)

@@ -1,4 +1,4 @@
-"""Audit log entries for erasure attempts without a proof. Entries never contain the key."""
+"""Audits erasure attempts that produce no proof. Audit entries never contain the key."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tondo.app.installation.compose import Platform
 
 
 def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = "") -> None:
-    """Writes an attempt's outcome to the audit log, and only warns if the write fails."""
+    """Writes an attempt's outcome to the audit log. A failed write only causes a warning."""
     if platform.home.root.exists():
         with audit_attempt(
             platform, PLATFORM, "erasure", "erase", entity, required=False
@@ -26,7 +26,10 @@ def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = 
 
 @contextmanager
 def audit_failures(platform: Platform, entity: str = "") -> Iterator[None]:
-    """Audits an error from the block once, by type only: its message may contain the key."""
+    """Records any exception raised in the block in the audit log, unless already recorded.
+
+    Only the exception's type is logged, because its message may contain the key.
+    """
     try:
         yield
     except (Exception, KeyboardInterrupt) as error:

@@ -1,7 +1,7 @@
-"""Follows the entity's rows into the training sets and runs that copied them from a table.
+"""Traces an entity's rows from source tables to the training sets and runs that copied them.
 
-A copied column holds the same entity's keys as in its table, whichever entity the copy's own model
-looks up by it.
+A copied column identifies the same entity as the original column, even if the model uses it to look
+up a different entity.
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ class CopyTracer:
         self._platform, self._lineage = platform, lineage
 
     def of_set(self, folder: Path) -> CopiedData:
-        """The data that a training set copied from tables."""
+        """Describes the data that a training set copied from source tables."""
         origins = read_origins(folder)
         families = {version.family for version in self._versions.get(folder.name, ())}
-        guessed = {} if origins else self._guess_key_columns(folder / SPINE)
-        return self._copy(origins, families, creator_projects(folder), guessed)
+        guessed_columns = {} if origins else self._guess_key_columns(folder / SPINE)
+        return self._copy(origins, families, creator_projects(folder), guessed_columns)
 
     def of_run(self, folder: Path) -> CopiedData:
         """Describes the label data copied by a run that trained on served features."""
@@ -72,14 +72,14 @@ class CopyTracer:
         origins: Sequence[Origin],
         families: Iterable[str],
         projects: Iterable[str],
-        guessed: KeyOwnership,
+        guessed_columns: KeyOwnership,
     ) -> CopiedData:
         lineage, inventory = self._lineage, self._lineage.inventory
         families = frozenset({*families, *(origin.family for origin in origins)} - {""})
         owners = frozenset(map(inventory.current_name, projects))
         return CopiedData(
             tuple(origin for origin in origins if lineage.has_entity(origin.table)),
-            guessed | lineage.copied(origins),
+            guessed_columns | lineage.copied(origins),
             families,
             owners.union(*map(inventory.model_projects, families)),
         )
@@ -87,8 +87,8 @@ class CopyTracer:
     def _guess_key_columns(self, spine: Path) -> KeyOwnership:
         """Marks possible key columns as undecided, for a training set with no recorded origin.
 
-        A spine may come from any table that has all its columns, and a label from any table that
-        has its key.
+        Any table that contains all the spine's columns is a possible origin. If labels were joined,
+        so is any table that contains the key columns.
         """
         lineage = self._lineage
         if not spine.exists():

@@ -1,4 +1,4 @@
-"""Erases an entity from an installation that may be running, and from its backups."""
+"""Erases an entity from a running or stopped installation and from its backups."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _erase(scope: Scope, report: ProgressCallback) -> ErasureResult:
         f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)
     ]:
         nothing_to_do = False
-        if proof["complete"]:  # otherwise the audit log has this erasure as failed already
+        if proof["complete"]:  # otherwise, the failure is already in the audit log
             record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
         proof |= {"state": "incomplete", "complete": False, "left": [*proof["left"], *leftovers]}
     write_proof(platform.home.erasures, proof)

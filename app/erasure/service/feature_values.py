@@ -14,9 +14,10 @@ from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import Col, Expr
 
 KeyValues = dict[str, bool]
-"""Columns or features that may contain the key. True: also as a number. False: only as a string.
+"""Maps each column or feature that may contain the key to whether numeric matches count.
 
-Other numbers in them, such as the counts of a histogram, equal the key only by chance.
+If False, only strings are matched, because numbers such as histogram counts would equal the key
+only by coincidence.
 """
 _RETURN_VALUES = ("first", "last", "min", "max", "top_k")
 _STORE_VALUES = (*_RETURN_VALUES, "histogram", "distinct")
@@ -49,7 +50,7 @@ def in_inputs(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) ->
 
 
 def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
-    """Returns the source columns that carry the key into other entities' online cells."""
+    """Returns the source columns through which the key can reach other entities' online cells."""
     stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))
     return {*stored}.intersection(_source_key_columns(lineage, view.source)) - {*view.entity.keys}
 
@@ -105,9 +106,9 @@ def _outputs(
 
 def _with_derived(features: KeyValues, derived: Mapping[str, Expr]) -> KeyValues:
     """Returns ``features`` plus all features derived from them."""
-    new = {
+    new_features = {
         name: False
         for name, expr in derived.items()
         if name not in features and not features.keys().isdisjoint(read_features(expr))
     }
-    return _with_derived(features | new, derived) if new else features
+    return _with_derived(features | new_features, derived) if new_features else features

@@ -11,7 +11,7 @@ from tondo.features.definitions.subject import Subject
 
 
 def former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:
-    """Returns messages about old homes: those that may hold the entity, and those erased."""
+    """Returns two message lists: old homes that may contain the entity, and already erased ones."""
     root, leftovers, erased = home.root.absolute(), list[str](), list[str]()
     name = glob.escape(root.name)
     for folder in sorted(root.parent.glob(f"{name}.before-*/")):

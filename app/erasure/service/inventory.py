@@ -1,4 +1,4 @@
-"""Every definition that was ever applied, with its project, and the views that each one reads."""
+"""Indexes all current and past definitions, their projects and the views they read."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Projec
 
 @dataclass(frozen=True, slots=True)
 class OwnedVersion(Generic[T]):
-    """One version of a definition or resource; it is not current if it was replaced or deleted."""
+    """A definition or resource version and its project. Not current once replaced or deleted."""
 
     item: T
     project: str
@@ -46,7 +46,7 @@ class OwnedVersion(Generic[T]):
 
 
 class EntityId(NamedTuple):
-    """Identifies an entity. Its name alone does not: another project may reuse a deleted name."""
+    """An entity's name and project. Both are needed because a deleted name can be reused."""
 
     name: str
     project: str
@@ -65,7 +65,7 @@ class ViewUse:
 
 @dataclass(frozen=True, slots=True)
 class BatchTable:
-    """A table with batch predictions: its project, its columns, and where its rows came from."""
+    """The project, column types and input tables of a batch prediction table."""
 
     project: str
     types: Mapping[str, DType]
@@ -73,7 +73,7 @@ class BatchTable:
 
 
 class Inventory:
-    """All versions of all definitions, by stored name, the current ones last."""
+    """The version history of every definition, keyed by stored name. Current versions come last."""
 
     def __init__(self, current: Sequence[StoredResource], former: Iterable[Resource]) -> None:
         self.entities = defaultdict[str, list[OwnedVersion[Entity]]](list)
@@ -98,11 +98,11 @@ class Inventory:
 
     @property
     def only_project(self) -> str | None:
-        """The project that owns everything, or None if there are several."""
+        """The name of the installation's only project, or None if it has several."""
         return None if len(self.projects) > 1 else next(iter(self.projects), "")
 
     def add_library(self, library: Library, project: str) -> None:
-        """Adds definitions that may not be applied; new ones belong to ``project``."""
+        """Adds a library's definitions. Those not yet applied are assigned to ``project``."""
         for definition in library.definitions():
             versions = self._versions(definition)
             is_applied = bool(versions) and versions[-1].is_current
@@ -115,7 +115,7 @@ class Inventory:
         return self._renamed.get(project, project)
 
     def is_deleted(self, entity: EntityId) -> bool:
-        """Whether an entity no longer exists."""
+        """Checks whether an entity definition has been deleted."""
         versions = self.entities.get(entity.name, ())
         return not any(each.is_current and each.project == entity.project for each in versions)
 
@@ -125,7 +125,7 @@ class Inventory:
         return ViewUse(view.item, self._entity_of(view), keys, view.project, view.is_current)
 
     def join_uses(self, source: OwnedVersion[Source]) -> list[ViewUse]:
-        """The views that a source is joined with."""
+        """Returns a ``ViewUse`` for each view joined to a source."""
         return [self._use(join.view, join.key_columns, source) for join in source.item.joined_views]
 
     def service_uses(self, name: str) -> list[ViewUse]:
@@ -154,7 +154,7 @@ class Inventory:
         ]
 
     def model_projects(self, name: str) -> frozenset[str]:
-        """The projects that had a model family or chain of this name."""
+        """Returns every project that has ever owned a model family or chain with this name."""
         return frozenset(each.project for each in self.models.get(name, ()))
 
     def plan_projects(self, plan: ServicePlan) -> frozenset[str]:
@@ -165,7 +165,7 @@ class Inventory:
         return frozenset(self._resolve_owner(view).project for view in views)
 
     def run_of(self, run_id: str) -> tuple[str, frozenset[str]]:
-        """The model family of a training run, and its project if that is known."""
+        """Returns a training run's model family and the projects that may own the run."""
         run = self._runs.get(run_id)
         family = family_of(run_id) if run is None else str(run.spec["model"])
         project = "" if run is None else self._project(run)
@@ -209,13 +209,13 @@ class Inventory:
     def _entity_of(self, view: OwnedVersion[FeatureView]) -> EntityId:
         name = view.item.entity.name
         owners = [each.project for each in self.entities.get(name, ())]
-        is_own = not owners or (not view.is_current and view.project in owners)
-        return EntityId(name, view.project if is_own else owners[-1])
+        is_same_project = not owners or (not view.is_current and view.project in owners)
+        return EntityId(name, view.project if is_same_project else owners[-1])
 
     def _resolve_owner(
         self, view: FeatureView, reader: str | None = None
     ) -> OwnedVersion[FeatureView]:
-        """A view that a definition or plan contains, with the project that defined it."""
+        """Finds the project that defined a view, preferring ``reader`` if several did."""
         versions = self.views.get(view.name, [])
         matches = [each for each in versions if each.item == view] or versions
         if not matches:
@@ -231,7 +231,7 @@ class Inventory:
     def _member_views(
         self, member: ServiceMember, seen: set[str]
     ) -> Iterator[tuple[FeatureView, Columns]]:
-        """The views behind a member of a service, except those with a name in ``seen``."""
+        """Yields the views a service member reads and their key columns, skipping ``seen``."""
         if isinstance(member, ViewRole):
             yield member.view, member.key_columns
         elif isinstance(member, FeatureView):
@@ -257,7 +257,7 @@ class Inventory:
 
 
 def read_inventory(platform: Platform) -> Inventory:
-    """The inventory of an installation's catalog and lake."""
+    """Builds an inventory from the installation's catalog and lake."""
     with platform.catalog() as catalog:
         former = [resource for kind in _KINDS for resource in catalog.replaced(kind)]
         inventory = Inventory(catalog.list(*_KINDS, "Run"), former)
@@ -276,11 +276,11 @@ def _batch_tables(platform: Platform) -> Iterator[tuple[str, BatchTable]]:
             yield name, BatchTable(table.summary.get(TABLE_PROJECT, ""), types, origins)
 
 
-def _dtype_of(kind: Any) -> DType:
-    """The type of a column; predictions can have types that sources cannot."""
+def _dtype_of(arrow_type: Any) -> DType:
+    """Converts an Arrow type to a dtype, with a fallback for types that sources do not support."""
     with suppress(TondoError):
-        return from_arrow(kind)
-    return "list<>" if is_compound(kind) else ""
+        return from_arrow(arrow_type)
+    return "list<>" if is_compound(arrow_type) else ""
 
 
 def _renamed_projects(resources: Sequence[tuple[Resource, bool]]) -> dict[str, str]:

@@ -63,7 +63,7 @@ _UPLOAD_HINT = (
 def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
     """Parses an entity name and key strings into the subject of an erasure.
 
-    Raises NotFound for an unknown entity, BadInput for key columns that are missing, unknown or of
+    Raises NotFound if the entity is unknown, and BadInput if a key column is missing, unknown or of
     the wrong type.
     """
     entity = library.entity(name)
@@ -88,10 +88,10 @@ def erase(
     include: Collection[str] = (),
     exclude: Collection[str] = (),
 ) -> ErasureResult:
-    """Erases all data about an entity while the platform is down; returns the proof.
+    """Erases all data about an entity from a stopped platform and returns the proof.
 
-    Raises Conflict, before anything changes, if that affects several projects and
-    ``across_projects`` is False. See ``scope_of`` for ``include`` and ``exclude``, and ``clean``.
+    Raises Conflict without changing anything if several projects are affected and
+    ``across_projects`` is False. See ``scope_of`` for ``include`` and ``exclude``.
     """
     with audit_failures(platform, subject.entity.name):
         scope = scope_of(platform, library, subject, include, exclude)
@@ -114,7 +114,7 @@ def begin(scope: Scope) -> None:
 
 
 def finish(scope: Scope, proof: ErasureResult) -> None:
-    """Notifies the projects of a repeated erasure that found new data."""
+    """Notifies the affected projects unless the erasure found nothing to erase."""
     if not proof["nothingToDo"]:
         notify_projects(scope, proof["erasure"])
 
@@ -154,7 +154,7 @@ def _erase_and_verify(
     second_pass, survey = _run_cleaning_pass(scope, advance)
     undecided = survey.undecided
     uploaded_files = list(sent_files_with_key(scope))
-    searched, leftovers = _search_home(scope, advance, uploaded_files)
+    search_summary, leftovers = _search_home(scope, advance, uploaded_files)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
     leftovers = [
         *(
@@ -168,8 +168,8 @@ def _erase_and_verify(
         *places.joined_values(initial_survey),
         *packages_with_key(scope),
         *(
-            f"{_mask_key(path, scope.subject)} was sent with a project for training, and may have "
-            "rows of the entity: remove the file or those rows, then erase again"
+            f"{_mask_key(path, scope.subject)} was uploaded for training and may contain "
+            "the entity's rows: remove the file or those rows, then erase again"
             for path in uploaded_files
         ),
         *copies,
@@ -184,7 +184,7 @@ def _erase_and_verify(
             "places": len(second_pass),
             "rows": sum(result.rows for result in second_pass),
         },
-        "searched": searched,
+        "searched": search_summary,
         "left": leftovers,
         "undecided": sorted(undecided),
         "related": scope.related(),
@@ -244,7 +244,7 @@ def _mask_key(path: Path, subject: Subject) -> Path:
 def _undecided_message(location: str) -> str:
     name = shlex.quote(location)
     return (
-        f"{location} has the key, but its rows may belong to another entity: erase again with "
+        f"{location} contains the key, but its rows may belong to another entity: erase again with "
         f"--include {name} or --exclude {name}"
     )
 
@@ -271,8 +271,8 @@ def _search_home(
         for name in result.found
     ]
     leftovers += [
-        f"{name}: has the key inside a longer string, and the search cannot tell whether that is "
-        "another key; check the file, then remove the file or the string"
+        f"{name}: contains the key inside a longer string, which may or may not be "
+        "a different key; check the file, then remove the file or the string"
         for name in result.unsure
     ]
     leftovers += [f"{name}, so it was not searched" for name in result.unreadable]
@@ -288,26 +288,26 @@ def _search_home(
 def _proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """Returns the key's latest proof, if any, and the proof to work on (resumed or new)."""
     folder = scope.platform.home.erasures
-    hashed = key_hash(folder, scope.subject)
-    previous = latest_proof(folder, hashed)
-    is_open = previous is not None and previous["state"] != "done"
+    hashed_key = key_hash(folder, scope.subject)
+    previous = latest_proof(folder, hashed_key)
+    is_unfinished = previous is not None and previous["state"] != "done"
     pending = (
         previous.copy()
-        if previous is not None and is_open
-        else _new_proof(scope.platform.clock, scope.subject, hashed)
+        if previous is not None and is_unfinished
+        else _new_proof(scope.platform.clock, scope.subject, hashed_key)
     )
     pending["projects"] = [project for project in scope.projects if project]
     return previous, pending
 
 
-def _new_proof(clock: Clock, subject: Subject, hashed: str) -> UnfinishedErasure:
+def _new_proof(clock: Clock, subject: Subject, hashed_key: str) -> UnfinishedErasure:
     now = clock.now()
-    moment = datetime.fromtimestamp(now / 1e6, UTC)
+    started_at = datetime.fromtimestamp(now / 1e6, UTC)
     return {
-        "erasure": f"{moment:%Y%m%d-%H%M%S}-{secrets.token_hex(3)}",
+        "erasure": f"{started_at:%Y%m%d-%H%M%S}-{secrets.token_hex(3)}",
         "entity": subject.entity.name,
-        "key": hashed,
+        "key": hashed_key,
         "by": whoami(),
-        "at": moment.isoformat(),
+        "at": started_at.isoformat(),
         "state": "begun",
     }

@@ -1,7 +1,7 @@
-"""Recognizes copies of the entity's rows that lack its key, by the values that they do have.
+"""Matches copies of an entity's rows by value when the key column was not copied.
 
-A shop model may be trained on an orders table. Its training set then has the time, shop and
-label of a customer's orders, but not the customer.
+For example, the training set of a shop model may contain the timestamp, shop and label of a
+customer's orders, but not the customer ID.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Itera
         lake, schema = survey.platform.lake(), schema_of(copy)
         if origin.table not in lake.tables():  # an external table
             continue
-        stored = lake.describe(origin.table).schema
+        source_schema = lake.describe(origin.table).schema
         subject = survey.scope.subject.within(survey.scope.lineage.table(origin.table).erased)
-        keys = set(chain(*subject.keys_by_columns(stored)))
+        keys = set(chain(*subject.keys_by_columns(source_schema)))
         fields = [
             field
             for field in schema
             if origin.columns.get(field.name) == field.name
-            and field.name in stored.names
+            and field.name in source_schema.names
             and not is_compound(field.type)
         ]
         names = [field.name for field in fields]
@@ -45,17 +45,17 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Itera
         for snapshot in covering_snapshots(lake.history(origin.table).snapshots):
             rows = lake.scan(origin.table, columns=[*keys.union(names)], snapshot=snapshot)
             mask, rows = subject.rows_of(rows), rows.select(names)
-            entity_rows, others = rows.filter(mask), rows.filter(pc.invert(mask))
-            duplicates = others.filter(is_among(others, entity_rows))
+            entity_rows, other_rows = rows.filter(mask), rows.filter(pc.invert(mask))
+            duplicates = other_rows.filter(is_among(other_rows, entity_rows))
             yield _cast(
                 entity_rows.filter(pc.invert(is_among(entity_rows, duplicates))), pa.schema(fields)
             )
 
 
 def _cast(rows: pa.Table, schema: pa.Schema) -> pa.Table:
-    """Casts rows to ``schema``. Rows that do not fit are dropped: they cannot have been copied."""
-    fitting = [schema.empty_table()]
+    """Casts rows to ``schema``, dropping any that fail, since those cannot have been copied."""
+    cast_rows = [schema.empty_table()]
     for index in range(rows.num_rows):
         with suppress(pa.ArrowInvalid):
-            fitting.append(rows.slice(index, 1).cast(schema))
-    return pa.concat_tables(fitting).combine_chunks()
+            cast_rows.append(rows.slice(index, 1).cast(schema))
+    return pa.concat_tables(cast_rows).combine_chunks()

@@ -1,10 +1,10 @@
-"""Decides which columns hold the keys of an entity, from the definitions alone.
+"""Infers from the definitions which columns contain an entity's keys.
 
-A column holds the entity's keys if a view, a join or a service looks the entity up by it. If
-another entity is looked up by it instead, it is that entity's. A column that nothing reads is the
-entity's if its project calls the entity's key by that name and has no other entity with such a key.
-A copied column belongs to the same entity as its original, whoever reads the copy.
-Everything else is undecided, and only the operator can decide it.
+A column belongs to the entity that a view, join or service uses it to look up. An unused column
+belongs to this entity if its name matches the entity's key in that project and no other entity
+there has the same key. A copied column inherits the entity of the original column.
+
+All other columns are undecided, and the operator must include or exclude them.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.values.dtypes import DType
 
 KeyOwnership = dict[Columns, bool | None]
-"""Whether columns hold the entity's keys; None if that is not known."""
+"""Maps columns to whether they contain the entity's keys, or to None if undecided."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyVerdict:
     """Classifies a location's key columns as the entity's, another entity's, or undecided.
 
-    ``projects`` are the location's owners, and empty if the owner is unknown.
+    ``projects`` lists the location's owners. It is empty if the owner is unknown.
     """
 
     projects: frozenset[str] = frozenset()
@@ -61,7 +61,7 @@ class Lineage:
         self._is_exact_as_float = is_exact_as_float
         self.inventory, self._entity, self._choices = inventory, entity, choices
         self.project = inventory.entities[entity.name][-1].project
-        """The project of the entity."""
+        """The project that owns the entity."""
         self.sources = defaultdict[str, list[OwnedVersion[Source]]](list)
         """All versions of all sources, by table."""
         self._table_uses = defaultdict[str, list[ViewUse]](list)
@@ -71,13 +71,13 @@ class Lineage:
         for view in chain(*inventory.views.values()):
             self._table_uses[view.item.source.table].append(inventory.view_use(view))
         self.tables = sorted({*self.sources, *inventory.batches})
-        """The tables of sources and of batch predictions."""
+        """The names of all source tables and batch prediction tables."""
         services = map(inventory.service_uses, inventory.services)
         readers = [*self._table_uses.values(), *services]
         self._uses = [*chain(*readers, *map(inventory.model_uses, inventory.models))]
         self._same = {EntityId(entity.name, self.project): entity.keys}
         self.linked = set[EntityId]()
-        """Other entities that are looked up by the same column as this one somewhere."""
+        """Other entities that share a lookup column with this entity."""
         self._link(readers)
         self._parts = self._find_parts(readers)
         self._tables: dict[str, KeyVerdict] = {}
@@ -90,7 +90,7 @@ class Lineage:
         return self._tables.get(name) or self.decide(name, (), frozenset())
 
     def has_column(self, table: str, candidates: Iterable[Columns]) -> bool:
-        """Whether the sources of a table declare one of these keys, or may have it."""
+        """Checks whether a table contains any candidate key. True if its schema is undeclared."""
         schemas = [each.item.schema for each in self.sources.get(table, ())]
         declared = [set(schema) for schema in schemas if schema is not None]
         if batch := self.inventory.batches.get(table):
@@ -101,33 +101,33 @@ class Lineage:
         )
 
     def has_entity(self, table: str) -> bool:
-        """Whether a table can have rows of the entity."""
+        """Checks whether a table may contain the entity's rows."""
         return bool(table) and self.has_column(table, self.table(table).erased)
 
     def copied(self, origins: Iterable[Origin]) -> KeyOwnership:
         """Returns whether each column copied from ``origins`` holds the entity's keys."""
-        answers: KeyOwnership = {}
+        ownership: KeyOwnership = {}
         verdicts = [(origin, self.table(origin.table)) for origin in origins if origin.table]
-        # Where origins disagree, the later answer wins.
-        for answer, kind in ((False, "foreign"), (None, "undecided"), (True, "erased")):
+        # If origins disagree, erased overrides undecided, which overrides foreign.
+        for is_key, kind in ((False, "foreign"), (None, "undecided"), (True, "erased")):
             for origin, verdict in verdicts:
                 for columns in getattr(verdict, kind):
                     if self.has_column(origin.table, [columns]):
-                        answers |= dict.fromkeys(_copies_of(columns, origin), answer)
-        return answers
+                        ownership |= dict.fromkeys(_copies_of(columns, origin), is_key)
+        return ownership
 
     def reads_entity(self, source: Source) -> bool:
-        """Whether a source, or one that it is joined with, can have rows of the entity."""
+        """Checks whether a source or any of its joins may contain the entity's rows."""
         return self.has_entity(source.table) or any(
             self.reads_entity(join.view.source) for join in source.joined_views
         )
 
     def keys_in(self, view: FeatureView) -> tuple[Columns, ...]:
-        """The key columns of a view's entity that hold the keys of this entity."""
+        """Returns the view's key columns that contain this entity's keys."""
         return self._view_verdict(view).erased
 
     def projects(self) -> set[str]:
-        """The projects whose definitions store the entity's keys or read its rows, or once did."""
+        """Returns every project that has ever stored the entity's keys or read its rows."""
         readers = {use.project for use in self._uses if self.reads_entity(use.view.source)}
         tables = (self.table(name) for name in self.sources if self.has_entity(name))
         return {*self._names, *readers}.union(*(verdict.projects for verdict in tables))
@@ -144,8 +144,8 @@ class Lineage:
 
         ``copied`` classifies the columns that the location copied from tables.
         """
-        answers = self._classify_columns(uses, projects, types or {}, copied or {})
-        return self._verdict(place, projects, answers)
+        ownership = self._classify_columns(uses, projects, types or {}, copied or {})
+        return self._verdict(place, projects, ownership)
 
     def decide_compiled(
         self,
@@ -154,7 +154,7 @@ class Lineage:
         projects: frozenset[str],
         copied: KeyOwnership | None = None,
     ) -> KeyVerdict:
-        """Like ``decide``, for rows produced by one compiled plan of any age."""
+        """Returns the verdict for a compiled plan's output, treating all ``uses`` as current."""
         current = [replace(use, is_current=True) for use in uses]
         return self.decide(location, current, projects, copied=copied)
 
@@ -167,34 +167,36 @@ class Lineage:
     ) -> KeyOwnership:
         projects = self._default_projects(projects)
         names = (self._names.get(project, {}) for project in projects or self._names)
-        looked_up = list(chain(*map(self._columns_of, uses)))
-        candidates = dict.fromkeys(chain(looked_up, *names))
-        answers = {
+        lookup_columns = list(chain(*map(self._columns_of, uses)))
+        candidates = dict.fromkeys(chain(lookup_columns, *names))
+        ownership = {
             each: self._holds_entity_keys(each, uses, projects, types) for each in candidates
         }
-        for columns, answer in copied.items():
-            is_settled = columns in looked_up if answer is False else answers.get(columns)
-            if answer or not is_settled:
-                answers[columns] = answer
-        for columns in (each for each in answers if answers[each]):
+        for columns, is_key in copied.items():
+            is_settled = columns in lookup_columns if is_key is False else ownership.get(columns)
+            if is_key or not is_settled:
+                ownership[columns] = is_key
+        for columns in (each for each in ownership if ownership[each]):
             if any(self._may_be_shared(types.get(name, "")) for name in columns):
-                answers[columns] = None
-        return answers
+                ownership[columns] = None
+        return ownership
 
     def _default_projects(self, projects: frozenset[str]) -> frozenset[str]:
-        is_only = not projects and self.inventory.only_project is not None
-        return frozenset({self.project}) if is_only else projects
+        use_default = not projects and self.inventory.only_project is not None
+        return frozenset({self.project}) if use_default else projects
 
     def _verdict(
-        self, location: str, projects: frozenset[str], answers: KeyOwnership
+        self, location: str, projects: frozenset[str], ownership: KeyOwnership
     ) -> KeyVerdict:
         choice = self._choices.get(location)
-        answers = {each: choice if answer is None else answer for each, answer in answers.items()}
+        ownership = {
+            each: choice if is_key is None else is_key for each, is_key in ownership.items()
+        }
         return KeyVerdict(
             self._default_projects(projects),
-            erased=tuple(sorted(each for each, answer in answers.items() if answer)),
-            undecided=tuple(sorted(each for each, answer in answers.items() if answer is None)),
-            foreign=tuple(sorted(each for each, answer in answers.items() if answer is False)),
+            erased=tuple(sorted(each for each, is_key in ownership.items() if is_key)),
+            undecided=tuple(sorted(each for each, is_key in ownership.items() if is_key is None)),
+            foreign=tuple(sorted(each for each, is_key in ownership.items() if is_key is False)),
         )
 
     def _may_be_shared(self, dtype: DType) -> bool:
@@ -202,10 +204,10 @@ class Lineage:
         return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
     def _link(self, readers: Sequence[Sequence[ViewUse]]) -> None:
-        """Finds entities that share a column with this one, and those that are the same entity.
+        """Finds the entities that share a lookup column with this entity, and detects aliases.
 
-        Within the project, that is a deleted entity (it was renamed), or one whose key has another
-        name (a role was mapped to it on purpose).
+        Such an entity is an alias if it is in the same project and either was deleted (implying a
+        rename) or has a different key name (implying a deliberate role mapping).
         """
         count = 0
         while count != len(self._same):
@@ -215,7 +217,7 @@ class Lineage:
                 current_keys = {self._declared_keys(use) for use in uses if use.is_current}
                 for use in (use for use in uses if use.entity not in self._same):
                     is_deleted = self.inventory.is_deleted(use.entity)
-                    # A view that was once bound to the wrong entity links nothing.
+                    # Ignore old view versions, which may have used the wrong entity by mistake.
                     if use.columns not in (
                         all_keys if is_deleted else current_keys if use.is_current else ()
                     ):
@@ -228,7 +230,7 @@ class Lineage:
                         self.linked.add(use.entity)
 
     def _find_parts(self, readers: Sequence[Sequence[ViewUse]]) -> dict[Columns, set[EntityId]]:
-        """The entities that a composite key is known to consist of, by their columns."""
+        """Maps the components of a composite key to the entities they identify."""
         parts: dict[Columns, set[EntityId]] = {}
         for uses in readers:
             for columns in filter(None, map(self._declared_keys, uses)):
@@ -237,7 +239,7 @@ class Lineage:
         return parts
 
     def _classify_tables(self) -> None:
-        """Classifies all tables, following the entity one view further in each iteration."""
+        """Classifies all tables, propagating key ownership through views until it converges."""
         for _ in range(len(self.tables) + 2):
             names: dict[str, dict[Columns, bool]] = {self.project: {self._entity.keys: True}}
             for use in self._uses:
@@ -257,12 +259,14 @@ class Lineage:
         batch = self.inventory.batches.get(table)
         if batch is None:
             return self.decide(table, self._table_uses[table], projects, types)
-        answers = self._classify_batch(batch)
+        ownership = self._classify_batch(batch)
         if sources:  # the table may have other rows too
-            possible = [each for each, answer in answers.items() if answer is not False]
+            possible = [each for each, is_key in ownership.items() if is_key is not False]
             from_sources = self._classify_columns(self._table_uses[table], projects, types, {})
-            answers = from_sources | {each: None for each in possible if not from_sources.get(each)}
-        return self._verdict(table, projects | self._projects_of(batch), answers)
+            ownership = from_sources | {
+                each: None for each in possible if not from_sources.get(each)
+            }
+        return self._verdict(table, projects | self._projects_of(batch), ownership)
 
     def _classify_batch(self, batch: BatchTable) -> KeyOwnership:
         """Classifies a batch table's columns. They are undecided where its origins disagree."""
@@ -274,7 +278,7 @@ class Lineage:
             by_origin.append(self._classify_columns(uses, projects, batch.types, copied))
         present = (each for each in chain(*by_origin) if batch.types.keys() >= set(each))
         column_votes = {
-            each: {answers.get(each, False) for answers in by_origin} for each in present
+            each: {ownership.get(each, False) for ownership in by_origin} for each in present
         }
         return {
             each: votes.pop() if len(votes) == 1 else None for each, votes in column_votes.items()
@@ -290,10 +294,10 @@ class Lineage:
             return None
         if set(entity_keys) <= set(keys):
             return _map_keys(entity_keys, use)
-        return use.columns if len(keys) == len(entity_keys) else None  # its key had another name
+        return use.columns if len(keys) == len(entity_keys) else None  # the key was renamed
 
     def _columns_of(self, use: ViewUse) -> list[Columns]:
-        """The columns in which a use looks up the entity, alone or as part of a larger key."""
+        """Returns the columns that supply the entity's key, possibly within a composite key."""
         if (declared := self._declared_keys(use)) is not None:
             return [declared]
         return [_map_keys(keys, use) for keys in self._view_verdict(use.view).erased]
@@ -305,40 +309,46 @@ class Lineage:
         projects: frozenset[str],
         types: Mapping[str, DType],
     ) -> bool | None:
-        """Whether columns hold the entity's keys; None if the definitions do not say."""
-        ours = [use for use in uses if columns in self._columns_of(use)]
-        rivals = [use for use in uses if self._is_rival(use, columns)]
-        if ours:
-            was_reassigned = _is_current(rivals) and not _is_current(ours)
+        """Checks whether columns contain the entity's keys. Returns None if ambiguous."""
+        entity_uses = [use for use in uses if columns in self._columns_of(use)]
+        other_uses = [use for use in uses if self._is_rival(use, columns)]
+        if entity_uses:
+            was_reassigned = _is_current(other_uses) and not _is_current(entity_uses)
             return None if was_reassigned else True
-        if rivals:
-            return None if any(self._may_be_same(use.entity, columns) for use in rivals) else False
+        if other_uses:
+            return (
+                None if any(self._may_be_same(use.entity, columns) for use in other_uses) else False
+            )
         if not projects or not all(self._names.get(p, {}).get(columns) for p in projects):
             return None
         parts = (use for use in uses if set(use.columns) < set(columns))
         if any(use.entity in self._parts.get(use.columns, ()) for use in parts):
             return True
-        others = {entity.types for entity in self._entities_keyed_by(columns, projects)}
-        actual = tuple(types.get(name) for name in columns)
-        if others and None not in actual and (actual in others) != (actual == self._entity.types):
-            return actual not in others
-        return None if others else True
+        other_types = {entity.types for entity in self._entities_keyed_by(columns, projects)}
+        column_types = tuple(types.get(name) for name in columns)
+        if (
+            other_types
+            and None not in column_types
+            and (column_types in other_types) != (column_types == self._entity.types)
+        ):
+            return column_types not in other_types
+        return None if other_types else True
 
     def _is_rival(self, use: ViewUse, columns: Columns) -> bool:
-        """Whether a use looks up another entity by these columns."""
+        """Checks whether ``use`` looks up a different entity by these columns."""
         if use.entity in self._same:
             return False
         foreign = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
         return self._competes(use.entity, use.columns, columns) or columns in foreign
 
     def _competes(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
-        """Whether another entity's key is in these columns, and is not just a part of this key."""
+        """Checks whether another entity claims ``columns``, other than as a key component."""
         if not set(keys) < set(columns):
             return set(keys) == set(columns)
         return entity.project != self.project or entity not in self._parts.get(keys, {entity})
 
     def _may_be_same(self, entity: EntityId, columns: Columns) -> bool:
-        """Whether another entity of the project may only be another name for this one."""
+        """Checks whether another entity in the same project may be an alias of this entity."""
         return entity.project == self.project and (
             entity in self.linked
             or self.inventory.is_deleted(entity)
@@ -346,7 +356,7 @@ class Lineage:
         )
 
     def _entities_keyed_by(self, columns: Columns, projects: Collection[str]) -> Iterator[Entity]:
-        """The other entities that these projects define or look up with such key columns."""
+        """Yields the other entities in ``projects`` that use ``columns`` as their key."""
         for version in chain(*self.inventory.entities.values()):
             entity = EntityId(version.item.name, version.project)
             is_other = version.project in projects and entity not in self._same
@@ -358,7 +368,7 @@ class Lineage:
                 yield use.view.entity
 
     def _view_verdict(self, view: FeatureView) -> KeyVerdict:
-        """The verdict so far for a view's table, limited to the key columns of the view."""
+        """Returns the current verdict for a view's table, restricted to the view's keys."""
         verdict, keys = self._tables.get(view.source.table, KeyVerdict()), set(view.entity.keys)
         return KeyVerdict(
             erased=tuple(columns for columns in verdict.erased if keys.issuperset(columns)),

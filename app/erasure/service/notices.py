@@ -12,7 +12,7 @@ from tondo.app.installation.current_user import whoami
 
 
 def notify_projects(scope: Scope, erasure: str) -> None:
-    """Notifies each affected project once of the erasure with this id, without naming the key."""
+    """Sends each affected project one notification per erasure ID. The key is never included."""
     if not scope.crosses_projects:
         return
     platform, actor = scope.platform, whoami()

@@ -14,7 +14,7 @@ from tondo.training.package import Package
 
 
 def packages_with_key(scope: Scope) -> Iterator[str]:
-    """A message for each version with the key in its sample rows or among its categories."""
+    """Yields a message for each model version whose sample rows or categories contain the key."""
     platform = scope.platform
     with platform.gallery() as gallery:
         for family in gallery.families():
@@ -26,7 +26,7 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
                     package = load_version_package(platform.artifacts(), gallery, name)
                     if package is not None and _has_key(scope, family, package):
                         yield (
-                            f"the package of {version.name} has the key as a feature value: "
+                            f"the package of {version.name} contains the key as a feature value: "
                             "train a new version, delete this package (see tondo models prune "
                             "--help), then erase again"
                         )

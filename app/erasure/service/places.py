@@ -1,4 +1,4 @@
-"""The erasure steps, one for each kind of storage that holds data by entity key.
+"""The erasure steps, one per type of storage.
 
 Every step is idempotent: a second call removes 0 rows.
 """
@@ -74,16 +74,20 @@ class Place:
 
 
 def spool(survey: Survey) -> Iterator[Place]:
-    """Commits spooled predictions to the lake, where a later step erases them."""
+    """Commits spooled predictions to the lake so that a later step can erase them."""
     folder = survey.platform.home.spool
     if not folder.exists():
         return
     SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
     # Any remaining files are incomplete, and no running process will finish them.
-    torn = [path for path in folder.glob("*/*") if survey.scope.searches_log(path.parent.name)]
-    for path in torn:
+    partial_files = [
+        path for path in folder.glob("*/*") if survey.scope.searches_log(path.parent.name)
+    ]
+    for path in partial_files:
         path.unlink()
-    yield Place("spool", "predictions", "committed to the lake and erased there", len(torn), 0)
+    yield Place(
+        "spool", "predictions", "committed to the lake and erased there", len(partial_files), 0
+    )
 
 
 def tables(survey: Survey) -> Iterator[Place]:
@@ -110,7 +114,7 @@ def tables(survey: Survey) -> Iterator[Place]:
         if columns or events:
             columns += [PARTITION, OFFSET] if events else []
             erased = _erase_from_table(lake, name, columns, _row_matcher(subject, events), verdict)
-            if erased.rows:  # features that were served before can no longer be computed again
+            if erased.rows:  # previously served features are no longer reproducible
                 summary = {REPLACED: str(survey.platform.clock.now())}
                 lake.append(name, schema.empty_table(), summary=summary)
             yield erased
@@ -220,7 +224,7 @@ def remains(scope: Scope) -> list[str]:
 
 
 def views_to_materialize(results: Sequence[Place]) -> list[str]:
-    """The views in which other entities have lost their cells."""
+    """Returns the views to materialize again because other entities' cells were removed."""
     return sorted(
         {p.name.partition("@")[0] for p in results if p.rows and p.how == _OTHER_CELLS_REMOVED}
     )
@@ -236,7 +240,7 @@ def joined_values(survey: Survey) -> Iterator[str]:
             )
             if joined and _has_changed(view.source, survey):
                 yield (
-                    f"online view {view.name} may have the key as a value of {min(joined)}: "
+                    f"online view {view.name} may contain the key in column {min(joined)}: "
                     "materialize it twice, which replaces both stored versions, then erase again"
                 )
 
@@ -244,13 +248,13 @@ def joined_values(survey: Survey) -> Iterator[str]:
 def training_sets(survey: Survey) -> Iterator[Place]:
     """Cleans training sets, and marks those that lost rows or source events as erased."""
     folder = survey.platform.home.training_sets
-    for left_over in folder.glob(".making-*"):
-        shutil.rmtree(left_over)
+    for staging_dir in folder.glob(".making-*"):
+        shutil.rmtree(staging_dir)
     scope = survey.scope
     for path, plan, verdict in scope.training_sets():
         _note_undecided(survey, path, verdict)
-        others = (part.view for part in plan.views if not scope.lineage.keys_in(part.view))
-        is_stale = any(_has_changed(view.source, survey) for view in others)
+        other_views = (part.view for part in plan.views if not scope.lineage.keys_in(part.view))
+        is_stale = any(_has_changed(view.source, survey) for view in other_views)
         origins = scope.copies.of_set(path).origins
         is_stale |= any(origin.table in survey.changed and not verdict.erased for origin in origins)
         values = feature_values.plan_key_features(scope.lineage, plan)
@@ -272,10 +276,10 @@ def runs(survey: Survey) -> Iterator[Place]:
         subject = survey.scope.subject.within(verdict.erased).with_feature_columns(values)
         origins = survey.scope.copies.of_run(folder).origins
         for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
-            in_file = subject.with_known_rows(
+            file_subject = subject.with_known_rows(
                 keyless_rows(survey, origins, path) if path.name == SERVED else ()
             )
-            by_project[verdict.projects].append(erase_from_parquet(path, in_file))
+            by_project[verdict.projects].append(erase_from_parquet(path, file_subject))
     for projects, files in by_project.items():
         total = EraseResult(
             *(sum(getattr(file, n) for file in files) for n in EraseResult.__slots__)
@@ -353,7 +357,7 @@ def _owners(verdict: KeyVerdict) -> tuple[str, ...]:
 
 
 def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> Matcher:
-    """Matches rows of the entity by their columns, or by their position in the log."""
+    """Returns a matcher that selects the entity's rows by key or by event log offset."""
 
     def matches(rows: pa.Table) -> Any:
         matching = subject.rows_of(rows)
@@ -369,8 +373,8 @@ def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     return matches
 
 
-def _prediction_matcher(survey: Survey, table: str, in_features: Subject) -> Matcher:
-    """Matches predictions about the entity in any role, and those with its key in a feature."""
+def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) -> Matcher:
+    """Returns a matcher for predictions whose request or features contain the entity's key."""
     scope = survey.scope
     needle = orjson.dumps(scope.subject.values[0]).decode().strip('"')
 
@@ -392,7 +396,7 @@ def _prediction_matcher(survey: Survey, table: str, in_features: Subject) -> Mat
         mask = pa.array(
             [is_candidate and next(results) for is_candidate in candidates.to_pylist()], pa.bool_()
         )
-        return pc.or_(mask, in_features.rows_of(rows))
+        return pc.or_(mask, feature_subject.rows_of(rows))
 
     return matches
 
@@ -420,7 +424,7 @@ def erase_from_checkpoint(
         if space == IDS:
             return key in events.ids and int.from_bytes(value, "big") in offsets
         if space == QUARANTINE:
-            # An event that the log no longer has may be the subject's, and is never read again.
+            # Expired events may belong to the subject and are never read again, so erase them too.
             offset = int.from_bytes(key, "big")
             return offset in offsets or offset < first_offset
         if has_ids(space):

@@ -1,4 +1,4 @@
-"""Proofs of erasures, which hold a salted hash of the key instead of the key."""
+"""Reads and writes erasure proofs. A proof stores only a salted hash of the erased key."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _SALT_BYTES = 32
 
 
 def key_hash(folder: Path, subject: Subject) -> str:
-    """A hash of the entity and its key, salted with the installation's own secret."""
+    """Hashes the entity name and key with scrypt, using a secret per-installation salt."""
     path = folder / "salt"
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
@@ -27,18 +27,18 @@ def key_hash(folder: Path, subject: Subject) -> str:
 
 
 def proofs(folder: Path) -> Iterator[ErasureRecord]:
-    """All proofs, oldest first."""
+    """Yields all erasure proofs in a folder, oldest first."""
     yield from (orjson.loads(path.read_bytes()) for path in sorted(folder.glob("*.json")))
 
 
-def latest_proof(folder: Path, hashed: str) -> ErasureRecord | None:
+def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
     """Returns the latest proof for a hashed key, finished or not."""
-    matching = [proof for proof in proofs(folder) if proof["key"] == hashed]
+    matching = [proof for proof in proofs(folder) if proof["key"] == hashed_key]
     return matching[-1] if matching else None
 
 
 def write_proof(folder: Path, proof: ErasureRecord) -> Path:
-    """Writes a proof that only the owner can read; it replaces an earlier one with the same id."""
+    """Writes a proof with owner-only permissions, replacing any proof with the same ID."""
     path = folder / f"{proof['erasure']}.json"
     write_private(path, orjson.dumps(proof, option=orjson.OPT_INDENT_2).decode())
     return path

@@ -21,17 +21,17 @@ _MAX_ESCAPE_DEPTH = 4
 
 
 def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
-    """Whether a row of the log is a dead letter whose message mentions the subject."""
+    """Checks whether an event log row is a dead letter that contains the subject's key."""
     return MESSAGE in row and _mentions(subject, {**row, **raw_bytes(row[MESSAGE])})
 
 
 def in_stored_messages(subject: Subject, letters: pa.Table) -> pa.Array:
-    """Returns a mask of the dead letters whose message mentions the subject."""
+    """Returns a mask of the dead letters whose raw message contains the subject's key."""
     return pa.array([_mentions(subject, row) for row in letters.to_pylist()], pa.bool_())
 
 
 def _mentions(subject: Subject, letter: Mapping[str, Any]) -> bool:
-    # A number may also be an amount, so it only counts if the letter's own key is unknown.
+    # A numeric key could match any amount, so search only dead letters whose key is unknown.
     is_numeric = all(str(part).lstrip("-").isdecimal() for part in subject.values)
     has_key = all(letter.get(name) is not None for names in subject.columns for name in names)
     if not subject.columns or (is_numeric and has_key):
@@ -56,7 +56,7 @@ def _utf8(text: str) -> bytes:
 
 def _contains(data: bytes, value: Any) -> bool:
     text = str(value)
-    forms = [text.encode(), text.encode().decode("latin-1").encode()]  # headers have the second
+    forms = [text.encode(), text.encode().decode("latin-1").encode()]  # second form: headers
     if max(text, default="") <= "\xff":
         forms.append(text.encode("latin-1"))
     with suppress(ValueError):
@@ -66,7 +66,7 @@ def _contains(data: bytes, value: Any) -> bool:
         return True
     if not _is_binary(data):
         return False
-    if isinstance(value, int):  # as Avro and Protobuf write it
+    if isinstance(value, int):  # Avro and Protobuf integer encodings
         return _varint(value << 1 ^ value >> 63) in data or _varint(value % 2**64) in data
     encoded = text.encode()
     return any(_varint(factor * len(encoded)) + encoded in data for factor in (1, 2))

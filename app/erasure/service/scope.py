@@ -46,7 +46,7 @@ class Scope:
 
     @property
     def inventory(self) -> Inventory:
-        """All definitions, current and former."""
+        """The inventory of current and past definitions."""
         return self.lineage.inventory
 
     def at(self, platform: Platform) -> Scope:
@@ -72,7 +72,7 @@ class Scope:
 
     @cached_property
     def _affected_folders(self) -> list[tuple[Path, CopiedData, KeyVerdict]]:
-        """The training sets and runs that can have the entity's keys or rows."""
+        """The training sets and runs that may contain the entity's keys or rows."""
         sets = [(path, self.copies.of_set(path), each) for path, _, each in self.training_sets()]
         runs = [(path, self.copies.of_run(path), each) for path, each in self.runs()]
         return [(path, copy, v) for path, copy, v in (*sets, *runs) if v.erased or copy.origins]
@@ -102,7 +102,10 @@ class Scope:
         return len({*self.projects, *caller_projects}) > 1
 
     def check(self, across_projects: bool, hint: str = "Pass across_projects=True.") -> None:
-        """Audits and raises Conflict for a cross-project erasure without ``across_projects``."""
+        """Raises Conflict if the erasure spans projects and ``across_projects`` is False.
+
+        The rejection is recorded in the audit log.
+        """
         if self.crosses_projects and not across_projects:
             message = f"erasing this {self.subject.entity.name} changes the data of {self.named()}"
             error = Conflict(f"{message}. Nothing was erased", hint)
@@ -111,7 +114,7 @@ class Scope:
             raise error
 
     def named(self) -> str:
-        """The affected projects as text, such as ``projects ann, bob``."""
+        """Formats the affected projects for a message, such as ``projects ann, bob``."""
         names = ", ".join(project or _NO_PROJECT for project in self.projects)
         return f"project{'s' * (len(self.projects) > 1)} {names}"
 
@@ -133,14 +136,14 @@ class Scope:
         }
 
     def views_with_key_values(self) -> list[str]:
-        """The current views in which the cells of other entities can have the key as a value."""
+        """Returns the current views where other entities' cells may contain the key."""
         views = (each.item for each in chain(*self.inventory.views.values()) if each.is_current)
         return sorted(
             {view.name for view in views if feature_values.cell_key_columns(self.lineage, view)}
         )
 
     def model_key_values(self, *families: str) -> KeyValues:
-        """The feature columns of these models that can have the key as a value."""
+        """Returns the model families' feature columns that may contain the key."""
         columns = (feature_values.in_model(self.lineage, family) for family in families)
         return {name: is_number for each in columns for name, is_number in each.items()}
 
@@ -154,7 +157,10 @@ class Scope:
         return not verdict.erased and (in_other_project or bool(verdict.foreign))
 
     def streams(self) -> Iterator[tuple[Source, KeyVerdict]]:
-        """Yields current stream sources, and each orphaned log's last source, with verdicts."""
+        """Yields each stream source and its verdict.
+
+        If an event log is no longer in use, the last source that used it is included.
+        """
         sources = [each for each in chain(*self.inventory.sources.values()) if each.item.stream]
         current = {each.item.name: each.item for each in sources if each.is_current}
         in_use = {source.stream for source in current.values()}
@@ -164,7 +170,7 @@ class Scope:
             yield source, self.lineage.table(source.table)
 
     def is_in_use(self, source: Source) -> bool:
-        """Whether a source is a current definition."""
+        """Checks whether a source is still defined and reads the same stream."""
         versions = self.inventory.sources.get(source.name, ())
         return any(each.is_current and each.item.stream == source.stream for each in versions)
 
@@ -185,7 +191,7 @@ class Scope:
         return [name for name in tables if name.startswith(LOG_PREFIX) and self.searches_log(name)]
 
     def prediction(self, table: str, family: str, version: int, service: str) -> KeyVerdict:
-        """The verdict for the predictions of one model version, by the plan in its package."""
+        """Returns the verdict for a model version's predictions, based on its packaged plan."""
         key = (table, family, version)
         if key not in self._predictions:
             inventory, lineage = self.inventory, self.lineage
@@ -201,7 +207,7 @@ class Scope:
         return self._predictions[key]
 
     def training_sets(self) -> Iterator[tuple[Path, ServicePlan, KeyVerdict]]:
-        """The folder, plan and verdict of each training set."""
+        """Yields the folder, service plan and verdict of each training set."""
         for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD}")):
             folder = record.parent
             try:
@@ -214,7 +220,7 @@ class Scope:
             yield folder, plan, verdict
 
     def runs(self) -> Iterator[tuple[Path, KeyVerdict]]:
-        """The folder and verdict of each training run."""
+        """Yields the folder and verdict of each training run."""
         for folder in sorted(self.platform.home.training.glob("*/")):
             family, projects = self.inventory.run_of(folder.name)
             uses, copied = self.inventory.model_uses(family), self.copies.of_run(folder).answers
@@ -237,7 +243,7 @@ class Scope:
             )
 
     def view(self, view_id: str) -> KeyVerdict:
-        """The verdict for a view in an online store, by ``name@fingerprint``."""
+        """Returns the verdict for the online view identified by ``name@fingerprint``."""
         versions = self.inventory.view_versions(view_id)
         if not versions:
             return self.lineage.decide(view_id, (), frozenset())
@@ -254,7 +260,7 @@ class Scope:
         return not versions or any(self.lineage.reads_entity(v.item.source) for v in versions)
 
     def counts_entity(self, statistics: Path) -> bool:
-        """Whether a file with statistics of a view, or with drift, may reflect the entity."""
+        """Checks whether a view statistics or drift file may include the entity's data."""
         if statistics.suffix != ".drift":
             return self.reads_entity(statistics.stem)
         monitors = [each.item.spec for each in self.inventory.monitors.get(statistics.stem, ())]
@@ -262,8 +268,12 @@ class Scope:
             family = monitor["family"]
             uses = self.inventory.model_uses(family)
             verdict = self.model(family)
-            is_by_key = any(monitor.get("segment") in columns for columns in verdict.erased)
-            if is_by_key or any(self.lineage.reads_entity(use.view.source) for use in uses):
+            is_segmented_by_key = any(
+                monitor.get("segment") in columns for columns in verdict.erased
+            )
+            if is_segmented_by_key or any(
+                self.lineage.reads_entity(use.view.source) for use in uses
+            ):
                 return True
         return not monitors
 
@@ -303,9 +313,9 @@ def scope_of(
     scope = Scope(platform, subject, Lineage(inventory, subject.entity, {}, is_exact))
     if not (include or exclude):
         return scope
-    if both := sorted({*include} & {*exclude}):
+    if conflicts := sorted({*include} & {*exclude}):
         raise BadInput(
-            f"{both[0]} is both included and excluded", "Either include it or exclude it."
+            f"{conflicts[0]} is both included and excluded", "Either include it or exclude it."
         )
     choices = dict.fromkeys(include, True) | dict.fromkeys(exclude, False)
     undecided = _undecided_locations(scope)
@@ -330,7 +340,7 @@ def _undecided_locations(scope: Scope) -> list[str]:
 
 
 def online_views(platform: Platform) -> list[str]:
-    """The views in the online store; does not create an embedded store."""
+    """Lists the views in the online store, without creating a missing embedded store."""
     if platform.settings.online.store == "embedded" and not platform.home.online.exists():
         return []
     return list(platform.online().views())

@@ -30,7 +30,7 @@ MIN_NEEDLE_BYTES = 12
 class KeySearchResult:
     """The result of a search: totals, matching files and unreadable files.
 
-    In the ``unsure`` files, the match may be part of another key.
+    ``unsure`` lists files where the match may be a substring of a different key.
     """
 
     files: int
@@ -42,10 +42,10 @@ class KeySearchResult:
 
 @dataclass(frozen=True, slots=True)
 class Needles:
-    """The strings and bytes to search for, all long enough not to match by chance.
+    """The search patterns for a key. Each is long enough to avoid accidental matches.
 
-    A single part of a composite key may also belong to other keys. For such a key, only the bytes
-    that stores use for the whole key are searched. ``longer`` are other keys containing this key.
+    A composite key is matched only in its full binary encoding, because its components may occur in
+    other keys. ``longer`` lists other keys that contain this key as a substring.
     """
 
     texts: tuple[str, ...] = ()
@@ -153,19 +153,19 @@ def _match_rows(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
 
 
 def _leaves(array: Any) -> Iterator[Any]:
-    """The arrays of text or bytes inside an array."""
-    kind = array.type
-    if pa.types.is_map(kind):
+    """Recursively yields the string and binary arrays nested in an Arrow array."""
+    arrow_type = array.type
+    if pa.types.is_map(arrow_type):
         yield from _leaves(array.keys)
         yield from _leaves(array.items)
-    elif pa.types.is_list(kind) or pa.types.is_large_list(kind):
+    elif pa.types.is_list(arrow_type) or pa.types.is_large_list(arrow_type):
         yield from _leaves(array.flatten())
-    elif pa.types.is_struct(kind):
+    elif pa.types.is_struct(arrow_type):
         for part in array.flatten():
             yield from _leaves(part)
-    elif pa.types.is_dictionary(kind):
+    elif pa.types.is_dictionary(arrow_type):
         yield from _leaves(array.dictionary)
-    elif any(is_text(kind) for is_text in _TEXTUAL):
+    elif any(is_text(arrow_type) for is_text in _TEXTUAL):
         yield array
 
 
@@ -189,7 +189,7 @@ def _read_zip(path: Path, data: Any) -> Iterator[bytes]:
 
 
 def _read_sqlite(path: Path, data: Any) -> Iterator[bytes]:
-    """The values of a SQLite database, whose file splits long values over pages."""
+    """Yields a SQLite database's strings and blobs, which may span pages in the raw file."""
     with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as database:
         names = database.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
         for (name,) in names:
@@ -200,18 +200,18 @@ def _read_sqlite(path: Path, data: Any) -> Iterator[bytes]:
 
 
 def _read_avro(path: Path, data: Any) -> Iterator[bytes]:
-    """The blocks of an Avro file, which are separated by the last 16 bytes of its header."""
+    """Yields an Avro file's decompressed blocks, splitting on the 16-byte sync marker."""
     content = bytes(data)
-    mark = content[-16:]
-    for block in content.split(mark)[1:-1]:
+    sync_marker = content[-16:]
+    for block in content.split(sync_marker)[1:-1]:
         _, offset = _read_varint(block, 0)
         size, offset = _read_varint(block, offset)
-        packed = block[offset : offset + size]
-        yield zlib.decompress(packed, wbits=-15) if b"deflate" in content[:65_536] else packed
+        payload = block[offset : offset + size]
+        yield zlib.decompress(payload, wbits=-15) if b"deflate" in content[:65_536] else payload
 
 
 def _read_varint(data: bytes, offset: int) -> tuple[int, int]:
-    """An Avro integer, and the position after it."""
+    """Decodes a zigzag varint and returns its value and the next offset."""
     value, shift = 0, 0
     while True:
         byte = data[offset]

@@ -1,6 +1,7 @@
-"""Finds the key in the data files of projects that were sent for training.
+"""Searches for the key in project data files that were uploaded for training.
 
-These are a user's files, which the model's code may read, so they are reported but not rewritten.
+Matching files are reported but not modified, because they belong to the user and model code may
+read them.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from tondo.features.reading.table import WholeFiles
 
 
 def sent_files_with_key(scope: Scope) -> Iterator[Path]:
-    """The data files with rows of the entity, in the runs of projects that use it."""
+    """Yields uploaded data files that contain the entity's rows, skipping unrelated projects."""
     verdicts = map(scope.lineage.table, scope.lineage.tables)
     columns = chain(scope.subject.columns, *(verdict.erased for verdict in verdicts))
     subject = scope.subject.within(columns)
-    has_key: dict[tuple[str, str, str], bool] = {}  # most runs are sent the same files
+    has_key: dict[tuple[str, str, str], bool] = {}  # most runs upload the same files
     for file in _data_files(scope):
         cache_key = file.name, repr(file.folders), file_digest(file.path)
         if cache_key not in has_key:
@@ -43,7 +44,7 @@ def _data_files(scope: Scope) -> Iterator[DataFile]:
         for path in sorted(filter(Path.is_file, project.rglob("*"))):
             try:
                 yield data_file(path)
-            except BadInput:  # code, or another kind of file that holds no table
+            except BadInput:  # not a data file
                 continue
 
 
@@ -66,7 +67,7 @@ def _match_header(subject: Subject, header: Sequence[str]) -> Subject:
 
 
 def _may_have_key(file: DataFile, subject: Subject) -> bool:
-    """Whether a file that cannot be read as a table may hold the key."""
+    """Checks whether an unparseable data file may contain the key."""
     if file.compression or file.kind not in ("csv", "json"):
         return True
     content = file.path.read_bytes()

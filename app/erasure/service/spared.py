@@ -1,4 +1,4 @@
-"""Lists files in the home where a matching key belongs to another project or entity."""
+"""Lists paths to exclude from the key search because they belong to other projects or entities."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.training.artifacts import LocalArtifacts
 
 
 def spared_paths(scope: Scope) -> set[Path]:
-    """The files and folders that the final search skips."""
+    """Returns the files and folders to exclude from the final key search."""
     return {*_tables(scope), *_streams(scope), *_views(scope), *_training(scope), *_models(scope)}
 
 

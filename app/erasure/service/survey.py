@@ -41,7 +41,7 @@ _READ_BATCH_SIZE = 10_000
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SubjectEvents:
-    """The subject's events in one stream: offsets by partition, digests of ids, and rows.
+    """The subject's events in one stream, with their partition offsets and ID digests.
 
     ``first`` holds each partition's earliest retained offset.
     """
@@ -60,7 +60,7 @@ class SubjectEvents:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Survey:
-    """The data found for an entity, as input to the erasure steps.
+    """The data found for an entity. This is the input to every erasure step.
 
     Attributes:
         rows: The entity's source rows, by table.
@@ -79,7 +79,7 @@ class Survey:
 
     @property
     def platform(self) -> Platform:
-        """The installation."""
+        """The platform to erase the entity from."""
         return self.scope.platform
 
     def keys(self, view_id: str) -> frozenset[bytes]:
@@ -95,7 +95,7 @@ class Survey:
         return self._keys[view_id]
 
     def holders(self, view_id: str) -> frozenset[bytes]:
-        """The keys of other entities whose cells in a view can have the key as a value."""
+        """Returns the keys of other entities whose cells in a view may contain the erased key."""
         versions = self.scope.inventory.view_versions(view_id)
         keys = (key for each in versions for key in self._holders(each.item))
         return frozenset(key for key in keys if key is not None)
@@ -104,11 +104,11 @@ class Survey:
         columns = cell_key_columns(self.scope.lineage, view) - view.source.joined.keys()
         subject = self.scope.subject.within(zip(columns))
         for row in self.rows.get(view.source.table, ()) if columns else ():
-            if subject.is_in(row) or not columns.issubset(row):  # the rows have no lists
+            if subject.is_in(row) or not columns.issubset(row):  # list columns were dropped
                 yield _key_in(view.entity, row)
 
     def _keys_of(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
-        """The keys of an entity that have the subject's key in these columns."""
+        """Yields the encoded keys of ``entity`` whose ``columns`` match the subject's key."""
         types = dict(zip(entity.keys, entity.types, strict=True))
         values = self.scope.subject.values_as([to_arrow(types[name]) for name in columns])
         if values is not None:
@@ -119,9 +119,9 @@ class Survey:
 
 
 def survey_scope(scope: Scope) -> Survey:
-    """Searches the tables and the logs of the sources in the scope.
+    """Finds the subject's rows in all source tables and event logs in scope.
 
-    Raises Conflict while a file is only partly in a log.
+    Raises Conflict if a file has been only partially ingested into an event log.
     """
     undecided, unread = set[str](), list[str]()
     events = tuple(_events(scope, undecided, unread))
@@ -136,7 +136,7 @@ def survey_scope(scope: Scope) -> Survey:
 
 
 def _lake_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
-    """The subject's rows in the lake's tables, with the table's name."""
+    """Yields the name and matching rows of each lake table that contains the subject."""
     if not scope.platform.has_lake:
         return
     lake = scope.platform.lake()
@@ -158,9 +158,9 @@ def _lake_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Tabl
 
 
 def external_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
-    """Yields the address of each read-only external table with the subject's rows in it.
+    """Yields the address and matching rows of each external table that contains the subject.
 
-    Raises Unavailable for a table that cannot be reached.
+    Raises Unavailable if a table is unreachable.
     """
     for versions in scope.inventory.sources.values():
         source = versions[-1].item
@@ -173,7 +173,7 @@ def external_rows(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.T
 
 
 def longer_keys(scope: Scope) -> frozenset[str]:
-    """The other keys in the entity's columns that contain this key, such as c77 for c7."""
+    """Returns the other keys that contain this key as a substring, such as c77 for c7."""
     key, *other_parts = scope.subject.values
     if other_parts or not scope.platform.has_lake:
         return frozenset()
@@ -203,7 +203,7 @@ def _read(source: Source, subject: Subject) -> Iterator[pa.Table]:
 def _key_filters(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
     """Yields a filter for each set of the subject's key columns in ``schema``.
 
-    There is no condition for a list, so the rows must still be filtered.
+    Filters on list columns cannot be pushed down, so the caller must also filter the result.
     """
     for names, values in subject.keys_by_columns(schema).items():
         parts = zip(names, values, strict=True)
@@ -211,15 +211,18 @@ def _key_filters(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition
 
 
 def covering_snapshots(snapshots: Sequence[Snapshot]) -> Iterator[int]:
-    """The snapshots that together have every row: the latest, and those before a removal."""
-    for snapshot, following in zip_longest(snapshots, snapshots[1:]):
-        is_next = following is not None and following.at == snapshot.until
-        if not is_next or following.kind == "replace":
+    """Yields the IDs of the snapshots to scan in order to see every stored row.
+
+    These are the latest snapshot and each snapshot after which rows may have been removed.
+    """
+    for snapshot, successor in zip_longest(snapshots, snapshots[1:]):
+        is_contiguous = successor is not None and successor.at == snapshot.until
+        if not is_contiguous or successor.kind == "replace":
             yield snapshot.id
 
 
 def _to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
-    """Converts rows to the event log format: scalars only, with times in µs."""
+    """Converts rows to the event log format: scalars only, with timestamps in microseconds."""
     names = [f.name for f in rows.schema if not pa.types.is_nested(f.type)]
     columns = [rows.column(name) for name in names]
     arrays = [c.cast(pa.int64()) if pa.types.is_timestamp(c.type) else c for c in columns]
@@ -233,9 +236,9 @@ def _key_in(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
 
 
 def _fits(value: Any, dtype: DType) -> bool:
-    kind = pa.int64() if dtype == "time" else to_arrow(dtype)
+    arrow_type = pa.int64() if dtype == "time" else to_arrow(dtype)
     try:
-        return bool(pa.scalar(value, kind).is_valid)
+        return bool(pa.scalar(value, arrow_type).is_valid)
     except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
         return False
 
@@ -244,8 +247,8 @@ def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[Su
     """Yields the subject's events per stream, including streams that may only hold its state."""
     platform, lineage = scope.platform, scope.lineage
     for source, verdict in scope.streams():
-        is_read = lineage.reads_entity(source)
-        if not (is_read or verdict.erased or verdict.undecided):
+        reads_entity = lineage.reads_entity(source)
+        if not (reads_entity or verdict.erased or verdict.undecided):
             continue
         stream = str(source.stream)
         folder, is_in_use = platform.home.log / stream, scope.is_in_use(source)
@@ -260,10 +263,12 @@ def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[Su
             continue
         with closing(log):
             events = _events_in(log, source, scope.subject.within(verdict.erased))
-            unsure = scope.subject.within(verdict.undecided)
-            if lineage.has_column(source.table, unsure.columns):
-                undecided.update(source.table for _ in _events_in(log, source, unsure).rows)
-        if is_read or events.rows:
+            undecided_subject = scope.subject.within(verdict.undecided)
+            if lineage.has_column(source.table, undecided_subject.columns):
+                undecided.update(
+                    source.table for _ in _events_in(log, source, undecided_subject).rows
+                )
+        if reads_entity or events.rows:
             yield events
 
 
@@ -290,20 +295,20 @@ def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[byt
     """Returns the digests of the event IDs, skipping IDs of the wrong type."""
     if not source.id_columns or source.schema is None:
         return frozenset()
-    kinds = {name: to_arrow(source.columns[name]) for name in source.id_columns}
+    id_types = {name: to_arrow(source.columns[name]) for name in source.id_columns}
     digests: set[bytes | None] = set()
     for row in rows:
         try:
             parts = {
                 name: pa.array([row.get(name)], _log_type(kind)).cast(kind)
-                for name, kind in kinds.items()
+                for name, kind in id_types.items()
             }
         except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
-            continue  # a malformed event claims no id
+            continue  # malformed events have no recorded ID
         digests |= set(id_digests(event_ids(pa.table(parts), source)))
     return frozenset(digest for digest in digests if digest is not None)
 
 
-def _log_type(kind: pa.DataType) -> pa.DataType:
-    """Returns the type that event logs use for ``kind``. Times are stored as integer µs."""
-    return pa.int64() if pa.types.is_timestamp(kind) else kind
+def _log_type(arrow_type: pa.DataType) -> pa.DataType:
+    """Returns the Arrow type used in event logs, where timestamps are integer microseconds."""
+    return pa.int64() if pa.types.is_timestamp(arrow_type) else arrow_type

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tondo.app.llm.results.guardrails import DetectorAccuracy, GuardrailTestLine
 
 app = typer.Typer(help="The GenAI Gateway: one API for many language models.", no_args_is_help=True)
-keys = typer.Typer(help="API keys for the gateway.", no_args_is_help=True)
+keys = typer.Typer(help="Manage gateway API keys.", no_args_is_help=True)
 app.add_typer(keys, name="keys")
 prompts.register(app)
 
@@ -41,13 +41,13 @@ def _home() -> LlmHome:
 
 @app.command()
 def init() -> None:
-    """Write the default configuration."""
+    """Create the default gateway configuration file."""
     home = _home()
     say(f"wrote {home.config}" if _write_config(home) else f"{home.config} already exists")
 
 
 def _write_config(home: LlmHome) -> bool:
-    """Writes the default configuration if there is none; returns whether it did."""
+    """Creates the default configuration file. Returns False if the file already exists."""
     from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
     from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import write_default_config
@@ -80,7 +80,7 @@ def start() -> None:
 
 @app.command()
 def stop() -> None:
-    """Stop the gateway. Its ledger, keys, prompts and audit log remain."""
+    """Stop the gateway. The ledger, keys, prompts and audit log are preserved."""
     from tondo.app.installation.service_switch import stop_service
     from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import stop_gateway
@@ -135,9 +135,9 @@ def spend(
 
 @app.command("test-policy")
 def try_on_file(
-    policy: Annotated[str, typer.Argument(help="The name of a policy.")],
+    policy: Annotated[str, typer.Argument(help="The name of the guardrail policy to test.")],
     file: Annotated[
-        Path, typer.Argument(help="Each line is a message, or a chat request as JSON.")
+        Path, typer.Argument(help="A file with one message or JSON chat request per line.")
     ],
     output: OutputOption = Output.table,
 ) -> None:
@@ -168,7 +168,7 @@ def try_on_file(
 
 @app.command()
 def detectors(output: OutputOption = Output.table) -> None:
-    """Measure the accuracy of the detectors on public data."""
+    """Measure the accuracy of the guardrail detectors on public datasets."""
     from tondo.app.llm.service.trials import measure_detectors
 
     columns: Columns[DetectorAccuracy] = {
@@ -195,7 +195,7 @@ def audit(output: OutputOption = Output.table) -> None:
         "RECORDS": lambda row: row["records"],
         "WHOLE": lambda row: "yes" if row["whole"] else f"no, from line {row['brokenAt']}",
     }
-    show_list(rows, columns, output, none="There are no records yet.")
+    show_list(rows, columns, output, none="The audit log is empty.")
     if not all(verdict.whole for verdict in verdicts.values()):
         raise Unavailable(
             "records in the audit log were changed or removed",
@@ -219,9 +219,9 @@ def create(
     tokens_per_minute: Annotated[
         int, typer.Option(min=0, help="Token rate limit; 0 for no limit.")
     ] = 0,
-    days: Annotated[int, typer.Option(min=0, help="Days until it expires; 0 for never.")] = 0,
+    days: Annotated[int, typer.Option(min=0, help="Key lifetime in days; 0 for no expiry.")] = 0,
 ) -> None:
-    """Create a key and print it. It is not shown again."""
+    """Create an API key and print its secret. The secret is shown only once."""
     secret = current_client().create_llm_key(
         name,
         project=project,
@@ -248,13 +248,13 @@ def list_keys(output: OutputOption = Output.table) -> None:
         "USD/MONTH": lambda row: row.get("usd_per_month") or "-",
         "SHA256": lambda row: row["sha256"][:12],
     }
-    empty_message = "There are no keys. Create one with: tondo llm keys create NAME"
+    empty_message = "No keys found. Create one with: tondo llm keys create NAME"
     show_list(current_client().llm_keys(), columns, output, none=empty_message)
 
 
 @keys.command()
 def revoke(name: Name) -> None:
-    """Revoke a key; the gateway rejects it within a second."""
+    """Revoke an API key. This takes effect within a second."""
     current_client().revoke_llm_key(name)
     say(f"key {name} is revoked")
 

@@ -32,12 +32,12 @@ if TYPE_CHECKING:
 
 
 _MAX_DISPLAY_ROWS = 20
-prompts = typer.Typer(help="Stored prompts and their versions.", no_args_is_help=True)
+prompts = typer.Typer(help="Manage stored prompts and their versions.", no_args_is_help=True)
 Reference = Annotated[str, typer.Argument(help="NAME or NAME@VERSION", metavar="PROMPT")]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands to ``tondo llm``."""
+    """Registers the ``prompts``, ``evaluate`` and ``batch`` commands under ``tondo llm``."""
     app.add_typer(prompts, name="prompts")
     app.command()(evaluate)
     app.command()(batch)
@@ -46,7 +46,7 @@ def register(app: typer.Typer) -> None:
 @prompts.command()
 def add(
     name: Annotated[str, typer.Argument(help="NAME, or PROJECT/NAME.")],
-    file: Annotated[Path, typer.Argument(help="YAML or JSON: model, messages, variables, …")],
+    file: Annotated[Path, typer.Argument(help="A YAML or JSON file that defines the prompt.")],
 ) -> None:
     """Store a prompt as a new version, unless its content is unchanged."""
     from tondo.app.llm.service.prompt_files import read_prompt
@@ -59,14 +59,14 @@ def promote(
     prompt: Annotated[str, typer.Argument(help="NAME@VERSION", metavar="PROMPT")],
     label: Annotated[str, typer.Option(help="The label to assign.")] = "production",
 ) -> None:
-    """Make a version the default for requests, or give it another label."""
+    """Label a prompt version. Requests use the version labeled production by default."""
     current_client().promote_prompt(prompt, label)
     say(f"{prompt} has the label {label}")
 
 
 @prompts.command("list")
 def list_prompts(output: OutputOption = Output.table) -> None:
-    """List the prompts with their newest version and its last score."""
+    """List stored prompts with their latest version and evaluation score."""
     rows = current_client().prompts()
     columns: Columns[ListedPrompt] = {
         "NAME": lambda row: row["name"],
@@ -76,29 +76,37 @@ def list_prompts(output: OutputOption = Output.table) -> None:
         "SCORE": lambda row: row["score"],
         "LABELS": lambda row: ", ".join(f"{name} {n}" for name, n in row["labels"].items()),
     }
-    none = "There are no prompts. Add one with: tondo llm prompts add NAME FILE"
-    show_list(rows, columns, output, none=none)
+    empty_message = "No prompts found. Add one with: tondo llm prompts add NAME FILE"
+    show_list(rows, columns, output, none=empty_message)
 
 
 @prompts.command()
 def show(prompt: Reference, output: OutputOption = Output.table) -> None:
-    """Show a version of a prompt."""
+    """Show the content of a prompt version."""
     data = current_client().prompt(prompt)
     show_one(data, output, lambda: as_yaml(data))
 
 
 def evaluate(
-    versions: Annotated[list[str], typer.Argument(help="NAME or NAME@VERSION, one or more.")],
-    cases: Annotated[Path, typer.Option(help="JSON Lines or YAML: variables, expected.")],
-    grader: Annotated[str, typer.Option(help="exact, regex, schema or judge.")] = "exact",
-    schema: Annotated[Path | None, typer.Option(help="A file with the JSON schema.")] = None,
-    judge: Annotated[str, typer.Option(help="The model that acts as judge.")] = "",
+    versions: Annotated[list[str], typer.Argument(help="Prompts to score, as NAME[@VERSION].")],
+    cases: Annotated[
+        Path, typer.Option(help="A JSON Lines or YAML file of test cases (variables, expected).")
+    ],
+    grader: Annotated[
+        str, typer.Option(help="The grader: exact, regex, schema or judge.")
+    ] = "exact",
+    schema: Annotated[
+        Path | None, typer.Option(help="The JSON schema file for --grader schema.")
+    ] = None,
+    judge: Annotated[str, typer.Option(help="The model to use with --grader judge.")] = "",
     rubric: Annotated[str, typer.Option(help="The criteria for the judge.")] = "",
     model: Annotated[
         list[str] | None,
         typer.Option(help="Override the prompt's model. Repeat to compare models."),
     ] = None,
-    gate: Annotated[bool, typer.Option("--gate", help="Fail if a version is worse.")] = False,
+    gate: Annotated[
+        bool, typer.Option("--gate", help="Fail if a version scores worse than its baseline.")
+    ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Score prompt versions or models on the same cases, and show the worst responses."""
@@ -130,7 +138,7 @@ def evaluate(
                 templates, test_cases, grading, client, runs, now, model or ()
             )
 
-    with ExitStack() as attempts:  # the scores are stored, and later versions are gated on them
+    with ExitStack() as attempts:  # audited because the stored scores gate later versions
         for template in templates:
             attempts.enter_context(audit_attempt(platform(), "Prompt", template.label, "evaluate"))
         scores = asyncio.run(run_evaluation())
@@ -147,20 +155,22 @@ def evaluate(
     show_list(rows, columns, output, none="")
     if output is Output.table:
         _show_worst(rows)
-    worse = [row["version"] for row in rows if row["verdict"] == "worse"]
-    if gate and worse:
+    regressions = [row["version"] for row in rows if row["verdict"] == "worse"]
+    if gate and regressions:
         raise AppError(
-            f"prompt versions scored worse than before: {', '.join(worse)}",
+            f"prompt versions scored worse than before: {', '.join(regressions)}",
             "Keep the previous version.",
         )
 
 
 def batch(
-    file: Annotated[Path, typer.Argument(help="A file, or a folder of files.")],
+    file: Annotated[Path, typer.Argument(help="The input file or folder.")],
     out: Annotated[Path, typer.Argument(help="A new folder for the Parquet output.")],
-    prompt: Annotated[str, typer.Option(help="NAME[@VERSION], filled from columns.")] = "",
+    prompt: Annotated[
+        str, typer.Option(help="The prompt to render for each row, as NAME[@VERSION].")
+    ] = "",
     model: Annotated[str, typer.Option(help="The model to use.")] = "",
-    column: Annotated[str, typer.Option(help="The column to send, without a prompt.")] = "",
+    column: Annotated[str, typer.Option(help="The input column, if --prompt is not used.")] = "",
     embed: Annotated[
         bool, typer.Option("--embed", help="Compute the column's embeddings.")
     ] = False,
@@ -171,7 +181,7 @@ def batch(
 ) -> None:
     """Run a model on every row of a file with Ray Data. Policies and budgets apply.
 
-    If it is interrupted, run the same command again to resume.
+    To resume an interrupted batch, run the same command again.
     """
     from tondo.app.installation.cluster import connect
     from tondo.app.installation.other_nodes import nodes_without_home
@@ -210,10 +220,10 @@ def _template(reference: str) -> PromptTemplate:
 
 def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
     """Prints the lowest-scoring responses and the grader's reasons."""
-    answers: list[_VersionCaseResult] = [
-        {"version": row["version"], **answer} for row in rows for answer in row["answers"]
+    results: list[_VersionCaseResult] = [
+        {"version": row["version"], **result} for row in rows for result in row["answers"]
     ]
-    worst = sorted((a for a in answers if a["score"] < 1), key=lambda a: a["score"])
+    worst = sorted((a for a in results if a["score"] < 1), key=lambda a: a["score"])
     if not worst:
         return
     say("")
@@ -225,8 +235,8 @@ def _show_worst(rows: Sequence[PromptEvaluation]) -> None:
         "REASON": lambda row: row["reason"],
     }
     show_list(worst[:_MAX_DISPLAY_ROWS], columns, Output.table, none="")
-    if len(worst) > _MAX_DISPLAY_ROWS or len(answers) > len(worst):
-        note(f"Use -o json to see all {len(answers)} responses.")
+    if len(worst) > _MAX_DISPLAY_ROWS or len(results) > len(worst):
+        note(f"Use -o json to see all {len(results)} responses.")
 
 
 def _evaluation_row(result: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:

@@ -1,1 +1,1 @@
-"""Results of the operations and commands for the GenAI Gateway."""
+"""Result types for GenAI Gateway operations and commands."""

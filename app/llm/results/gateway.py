@@ -1,4 +1,4 @@
-"""Results about the gateway's models, keys, spending and audit log."""
+"""Result types for the gateway's models, keys, spending and audit log."""
 
 from typing import Literal, NotRequired
 
@@ -17,7 +17,10 @@ class LlmModel(TypedDict):
 
 
 class LlmAccount(TypedDict):
-    """An account's spending. Replicas have reserved ``held``; a null ``limit`` means unlimited."""
+    """An account's spending and limit.
+
+    ``held`` is the amount reserved by replicas. ``limit`` is null if the account is unlimited.
+    """
 
     account: str
     unit: str
@@ -83,7 +86,7 @@ class RevokedLlmKey(TypedDict):
 
 
 class LlmAuditFile(TypedDict):
-    """The integrity of an audit log file; ``brokenAt`` is the first altered line, if any."""
+    """The result of verifying an audit log file. ``brokenAt`` is the first altered line."""
 
     file: str
     records: int

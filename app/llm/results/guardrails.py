@@ -4,7 +4,10 @@ from typing_extensions import TypedDict
 
 
 class GuardrailOutcome(TypedDict):
-    """A policy's result for a message. ``becomes`` is the model's input, or the error."""
+    """The result of applying a guardrail policy to a message.
+
+    ``becomes`` is the text that the model would receive, or the error if the message is rejected.
+    """
 
     outcome: str
     found: list[str]
@@ -18,7 +21,11 @@ class GuardrailTestLine(GuardrailOutcome):
 
 
 class DetectorAccuracy(TypedDict):
-    """True positives (``found`` of ``values``) and false positives (``wrong`` of ``texts``)."""
+    """A detector's accuracy on a benchmark dataset.
+
+    ``found`` counts true positives out of ``values``, and ``wrong`` counts false positives out of
+    ``texts``.
+    """
 
     detector: str
     found: int

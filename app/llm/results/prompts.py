@@ -1,4 +1,4 @@
-"""Results about stored prompts and their evaluations."""
+"""Result types for stored prompts and their evaluations."""
 
 from typing import Any, NotRequired
 
@@ -19,14 +19,14 @@ class ListedPrompt(TypedDict):
 
 @with_config(ConfigDict(extra="allow"))
 class PromptMessage(TypedDict):
-    """A message of a prompt, which refers to variables as ``{{name}}``."""
+    """A chat message template. Variables are written as ``{{name}}``."""
 
     role: str
     content: str
 
 
 class PromptVariable(TypedDict, total=False):
-    """A variable as its author declared it; ``longest`` is a limit in characters."""
+    """A prompt variable declaration. ``longest`` is the maximum length in characters."""
 
     type: str | None
     default: Any
@@ -35,7 +35,7 @@ class PromptVariable(TypedDict, total=False):
 
 
 class PromptFeatureLookup(TypedDict, total=False):
-    """A prompt's feature service, and the variables that are its keys and request fields."""
+    """A prompt's feature service and the variables that supply its keys and request fields."""
 
     service: str
     entities: list[str]
@@ -43,7 +43,7 @@ class PromptFeatureLookup(TypedDict, total=False):
 
 
 class PromptContent(TypedDict):
-    """A prompt as its author wrote it."""
+    """A prompt definition, exactly as submitted."""
 
     model: str
     messages: list[PromptMessage]
@@ -61,13 +61,13 @@ class PromptVersion(PromptContent):
 
 
 class StoredPrompt(TypedDict):
-    """The version that has the submitted content, as ``NAME@VERSION``."""
+    """The result of adding a prompt. ``stored`` identifies the version as ``NAME@VERSION``."""
 
     stored: str
 
 
 class PromotedPrompt(TypedDict):
-    """The version that now has the label, as ``NAME@VERSION``."""
+    """The result of labeling a prompt. ``promoted`` identifies the version as ``NAME@VERSION``."""
 
     promoted: str
     label: str

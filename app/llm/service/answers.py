@@ -21,7 +21,7 @@ class RowResponse(NamedTuple):
 
 
 class ResponseLog:
-    """A folder next to the output, in which each worker appends responses to its own file."""
+    """An append-only log of batch responses, stored next to the output as one file per worker."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -38,7 +38,7 @@ class ResponseLog:
         if path.exists() and path.read_bytes() != text:
             if not all(each.error for each in log.answers().values()):
                 raise BadInput(
-                    f"{log.folder} contains an unfinished batch with other rows or requests",
+                    f"{log.folder} contains an unfinished batch with different input or options",
                     "Rerun the original command to finish that batch, or remove the folder.",
                 )
             log.remove()  # every request failed, for example because the model's name was wrong
@@ -55,17 +55,17 @@ class ResponseLog:
 
     def answers(self) -> dict[int, RowResponse]:
         """Returns the logged responses by row number. A success overrides an error."""
-        answers: dict[int, RowResponse] = {}
+        responses: dict[int, RowResponse] = {}
         for path in self.folder.glob("*.jsonl"):
             for line in path.read_bytes().splitlines():
                 try:
-                    row, *answer = orjson.loads(line)
+                    row, *fields = orjson.loads(line)
                 except orjson.JSONDecodeError:
-                    continue  # the disk was full, or the machine stopped
-                if row not in answers or answers[row].error:
-                    answers[row] = RowResponse(*answer)
-        return answers
+                    continue  # a partial line, left by a full disk or a crash
+                if row not in responses or responses[row].error:
+                    responses[row] = RowResponse(*fields)
+        return responses
 
     def remove(self) -> None:
-        """Removes the folder, once the result is complete."""
+        """Deletes the log folder."""
         shutil.rmtree(self.folder)

@@ -1,4 +1,4 @@
-"""Builds the GenAI Gateway of an installation from its files, and starts and stops it."""
+"""Builds, deploys and stops the GenAI Gateway."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _DEFAULT_CONFIG = CONFIGS / "llm.yaml"
 
 
 def load_config(path: Path) -> GatewayConfig:
-    """Reads the gateway's configuration. Raises NotFound, SettingsError."""
+    """Loads the gateway configuration. Raises NotFound if missing or SettingsError if invalid."""
     try:
         data = read_yaml_text(path.read_text())
         return read_config(data)
@@ -54,7 +54,7 @@ def load_config(path: Path) -> GatewayConfig:
 
 
 def write_default_config(home: LlmHome) -> bool:
-    """Writes the default configuration, unless there is one."""
+    """Creates the default configuration file. Returns False if the file already exists."""
     if home.config.exists():
         return False
     write_private(home.config, _DEFAULT_CONFIG.read_text())
@@ -79,12 +79,12 @@ def build_gateway(home: str, replica: str) -> GatewayApp:
 
 
 def make_gateway(platform: Platform, replica: str, ledger: Ledger, meters: Meters) -> GatewayApp:
-    """Builds a gateway from an installation's files, with this ledger and these metrics."""
+    """Builds the gateway app from the platform's configuration and the given ledger and meters."""
     files, clock = LlmHome.of(platform), SystemClock()
     metrics = MetricsRecorder(meters)
     keys = FileKeys([files.keys, platform.home.keys], clock)
-    is_open = platform.settings.http.auth == "off"
-    anonymous = Caller("anonymous", "default", is_everywhere=True) if is_open else None
+    is_auth_disabled = platform.settings.http.auth == "off"
+    anonymous = Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
     audit = AuditFile(files.audit / f"{clock.now()}-{replica}.jsonl")
     config = _with_features(load_config(files.config), platform)
     names = {provider.name: conventional_name(provider) for provider in config.providers}
@@ -111,7 +111,7 @@ def _with_features(config: GatewayConfig, platform: Platform) -> GatewayConfig:
 
 
 def open_prompts(platform: Platform) -> PromptStore:
-    """The stored prompts of an installation."""
+    """Opens the platform's prompt store."""
     return PromptStore(LlmHome.of(platform).prompts)
 
 
@@ -121,7 +121,7 @@ def open_runs(platform: Platform) -> RunStore:
 
 
 def describe(config: GatewayConfig) -> list[LlmModel]:
-    """The models of a configuration, one row each."""
+    """Returns a summary of each configured model."""
     return [
         {
             "model": route.name,

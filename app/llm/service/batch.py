@@ -29,10 +29,10 @@ _STARTUP_TIMEOUT_S = 600
 
 @dataclass(frozen=True, slots=True)
 class RowRequest:
-    """The request for each row.
+    """Describes how to build an LLM request from each input row.
 
-    It calls a stored prompt whose ``variables`` are columns, or sends the text of one ``column`` to
-    a model. With ``embeds``, the output is the column's embeddings.
+    The request either renders a stored prompt, reading ``variables`` from the row's columns, or
+    sends one ``column`` directly to a model. If ``embeds`` is true, it requests embeddings instead.
     """
 
     prompt: str = ""
@@ -43,7 +43,7 @@ class RowRequest:
     embeds: bool = False
 
     def body(self, row: Mapping[str, Any]) -> dict[str, Any]:
-        """The chat request for a row."""
+        """Builds the chat request body for a row."""
         body: dict[str, Any] = {"model": self.model} if self.model else {}
         if self.prompt:
             variables = {name: row[name] for name in self.variables if row.get(name) is not None}
@@ -58,15 +58,15 @@ def run_llm_batch(
     request: RowRequest,
     address: tuple[str, str],
     workers: int,
-    at_once: int,
+    concurrency: int,
     *,
     here: bool = False,
 ) -> tuple[int, int]:
-    """Writes the source's rows, each with an ``answer`` and an ``error``, to a folder as Parquet.
+    """Runs a model on every input row and writes the results to ``out`` as Parquet.
 
-    Returns the number of rows, and of rows with an error. After an interruption, the same call
-    resumes. This process must be connected to Ray, unless all the work is done
-    ``here``. Raises BadInput.
+    The output adds ``response`` and ``error`` columns. Returns the total and failed row counts.
+    Repeat the call to resume after an interruption. Requires a Ray connection unless ``here`` is
+    true. Raises BadInput if ``out`` exists or the input is invalid.
     """
     if out.exists():
         raise BadInput(f"{out} already exists", "Choose another folder, or remove it.")
@@ -78,17 +78,17 @@ def run_llm_batch(
             f"Choose from {', '.join(rows.schema.names)}.",
         )
     log = ResponseLog.beside(out, {"request": asdict(request), "rows": _fingerprint(source)})
-    completed = {row for row, answer in log.answers().items() if not answer.error}
+    completed = {row for row, response in log.answers().items() if not response.error}
     with scratch_beside(out) as folder:
         path = folder / "rows.parquet"
         pending_count = write_tables(path, _pending_rows(rows, completed))
-        if here or pending_count <= _BATCH_SIZE:  # a single worker would only take longer to start
-            worker = LlmBatchWorker(request, address, log.folder, workers * at_once)
+        if here or pending_count <= _BATCH_SIZE:  # small batches don't justify starting an actor
+            worker = LlmBatchWorker(request, address, log.folder, workers * concurrency)
             for table in _pending_rows(rows, completed):
                 for start in range(0, table.num_rows, _BATCH_SIZE):
                     worker(table.slice(start, _BATCH_SIZE))
         else:
-            _run_on_ray(path, pending_count, workers * at_once, (request, address, log.folder))
+            _run_on_ray(path, pending_count, workers * concurrency, (request, address, log.folder))
         staging = folder / "whole"
         staging.mkdir()
         responses = log.answers()
@@ -97,7 +97,7 @@ def run_llm_batch(
         )
         staging.rename(out)
     log.remove()
-    return count, sum(bool(answer.error) for answer in responses.values())
+    return count, sum(bool(response.error) for response in responses.values())
 
 
 def _run_on_ray(path: Path, row_count: int, concurrency: int, arguments: tuple[Any, ...]) -> None:
@@ -143,28 +143,30 @@ def _pending_rows(rows: WholeFiles, completed: set[int]) -> Iterator[pa.Table]:
 
 
 def _output_tables(
-    rows: WholeFiles, answers: Mapping[int, RowResponse], embeds: bool
+    rows: WholeFiles, responses_by_row: Mapping[int, RowResponse], embeds: bool
 ) -> Iterator[pa.Table]:
-    kind = pa.list_(pa.float32()) if embeds else pa.string()
+    output_type = pa.list_(pa.float32()) if embeds else pa.string()
     for table in _number_rows(rows):
-        responses = [answers[number] for number in table[_ROW].to_pylist()]
-        yield _append_responses(table.drop_columns([_ROW]), responses, kind)
+        responses = [responses_by_row[number] for number in table[_ROW].to_pylist()]
+        yield _append_responses(table.drop_columns([_ROW]), responses, output_type)
 
 
-def _append_responses(table: pa.Table, answers: list[RowResponse], kind: pa.DataType) -> pa.Table:
-    table = table.append_column(ANSWER, pa.array([each.answer for each in answers], kind))
-    return table.append_column(ERROR, pa.array([each.error for each in answers], pa.string()))
+def _append_responses(
+    table: pa.Table, responses: list[RowResponse], output_type: pa.DataType
+) -> pa.Table:
+    table = table.append_column(ANSWER, pa.array([each.answer for each in responses], output_type))
+    return table.append_column(ERROR, pa.array([each.error for each in responses], pa.string()))
 
 
 class LlmBatchWorker:
-    """Sends rows to the gateway, ``at_once`` requests at a time, and logs each response."""
+    """Sends rows to the gateway with bounded concurrency and logs each response."""
 
     def __init__(
-        self, request: RowRequest, address: tuple[str, str], log: Path, at_once: int
+        self, request: RowRequest, address: tuple[str, str], log: Path, concurrency: int
     ) -> None:
         self._request = request
         self._address = address
-        self._at_once = at_once
+        self._at_once = concurrency
         self._log = ResponseLog(log)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
@@ -182,19 +184,19 @@ class LlmBatchWorker:
             async def process_chunk(rows: list[dict[str, Any]]) -> None:
                 async with semaphore:
                     try:
-                        answers = [RowResponse(each) for each in await self._send(client, rows)]
+                        responses = [RowResponse(each) for each in await self._send(client, rows)]
                     except (GatewayError, Unavailable) as error:
                         # Other rows' responses have been paid for, and must not be lost.
-                        answers = [RowResponse(error=error.what)] * len(rows)
-                if len(rows) > 1 and answers[0].error:
+                        responses = [RowResponse(error=error.what)] * len(rows)
+                if len(rows) > 1 and responses[0].error:
                     # A single bad input can fail the request, so retry row by row.
                     await asyncio.gather(*(process_chunk([row]) for row in rows))
                     return
-                for row, answer in zip(rows, answers, strict=True):
-                    self._log.add(row[_ROW], answer)
+                for row, response in zip(rows, responses, strict=True):
+                    self._log.add(row[_ROW], response)
 
-            parts = (rows[start : start + size] for start in range(0, len(rows), size))
-            await asyncio.gather(*map(process_chunk, parts))
+            chunks = (rows[start : start + size] for start in range(0, len(rows), size))
+            await asyncio.gather(*map(process_chunk, chunks))
 
     async def _send(self, client: LlmClient, rows: list[dict[str, Any]]) -> list[Any]:
         request = self._request

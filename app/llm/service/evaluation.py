@@ -84,7 +84,7 @@ async def score_versions(
     at: int,
     models: Sequence[str] = (),
 ) -> list[VersionScore]:
-    """Runs, stores and compares versions of a prompt. ``at`` is the time in microseconds (UTC).
+    """Evaluates prompt versions and stores the runs under timestamp ``at`` (UTC microseconds).
 
     ``models`` overrides the prompt's model, and every version runs on every model. The first run is
     the baseline for the rest, and is compared with another version's latest run on the same cases.
@@ -92,28 +92,28 @@ async def score_versions(
     fingerprint, grader = grading.measure(cases), grading.grader(client)
     results: list[VersionScore] = []
     for template, model in product(templates, models or ("",)):
-        fill = partial(_request, template, model)
+        build_request = partial(_request, template, model)
         questions = [{**case, "question": _question(template, case["variables"])} for case in cases]
-        answers = await evaluate(fill, questions, grader, client.ask)
-        scores = tuple(answer.grade.score for answer in answers)
+        responses = await evaluate(build_request, questions, grader, client.ask)
+        scores = tuple(response.grade.score for response in responses)
         run = EvaluationRun(
             prompt=template.name,
             version=template.version,
             measure=fingerprint,
-            at=at + len(results),  # runs are stored by their time
+            at=at + len(results),  # runs are keyed by timestamp, so each must be unique
             scores=scores,
-            failed=sum(answer.failed for answer in answers),
+            failed=sum(response.failed for response in responses),
             model=model or template.model,
         )
-        others = [
+        previous_runs = [
             other
             for other in store.runs(run.prompt)
             if other.measure == fingerprint and other.version != run.version
         ]
-        baseline = results[0].run if results else others[-1] if others else None
+        baseline = results[0].run if results else previous_runs[-1] if previous_runs else None
         store.add(run)
         comparison = compare(scores, baseline.scores) if baseline else None
-        results.append(VersionScore(run, answers, baseline, comparison))
+        results.append(VersionScore(run, responses, baseline, comparison))
     return results
 
 
@@ -133,10 +133,10 @@ def _question(template: PromptTemplate, variables: Mapping[str, Any]) -> Any:
 def read_cases(
     path: Path, grading: Grading, templates: Sequence[PromptTemplate] = ()
 ) -> list[dict[str, Any]]:
-    """Reads cases from a JSON Lines or YAML file: their ``variables`` and the ``expected`` answer.
+    """Reads test cases (``variables`` and ``expected``) from a JSON Lines or YAML file.
 
-    The ``templates`` say which variables are booleans or numbers. Raises BadInput if a case is
-    invalid or lacks an expected answer that the grader needs.
+    Variable types are taken from ``templates``. Raises BadInput if a case is invalid or is missing
+    an ``expected`` value that the grader requires.
     """
     try:
         text = path.read_text()
@@ -146,7 +146,7 @@ def read_cases(
     except (OSError, UnicodeDecodeError, ValueError, yaml.YAMLError) as error:
         raise BadInput(f"{path} cannot be read: {error}", "Use JSON Lines or YAML.") from None
     if not isinstance(cases, list) or not cases:
-        raise BadInput(f"{path} has no list of cases", _CASE_FORMAT_HINT)
+        raise BadInput(f"{path} must contain a non-empty list of cases", _CASE_FORMAT_HINT)
     text_variables = {
         v.name for template in templates for v in template.variables if v.type == "text"
     }
@@ -160,4 +160,4 @@ def read_cases(
     return [as_written(case) for case in cases]
 
 
-_CASE_FORMAT_HINT = 'Write each case as in {"variables": {"flight": "UA1"}, "expected": "yes"}.'
+_CASE_FORMAT_HINT = 'Format each case as {"variables": {"flight": "UA1"}, "expected": "yes"}.'

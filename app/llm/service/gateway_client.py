@@ -1,4 +1,4 @@
-"""A client for the running gateway, which evaluations and batches use."""
+"""The HTTP client that evaluations and batch jobs use to call the gateway."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _FATAL_STATUSES = frozenset({401, 403, 404})
 
 
 class LlmClient:
-    """Sends chat completion requests, and waits when it reaches a rate limit.
+    """Sends chat and embedding requests to the gateway, retrying when rate limited.
 
     The same keys, budgets and guardrails apply as for other clients, and requests are recorded.
     """
@@ -59,10 +59,10 @@ class LlmClient:
         """Returns an embedding for each string. Raises the same errors as ``ask``."""
         return await self._post("embeddings", {"model": model, "input": texts}, _vectors)
 
-    async def _post(self, path: str, body: Mapping[str, Any], read: Callable[[Any], _T]) -> _T:
+    async def _post(self, path: str, body: Mapping[str, Any], extract: Callable[[Any], _T]) -> _T:
         import httpx
 
-        # Dates, times and decimal numbers from tables become text.
+        # Serialize values that JSON does not support, such as decimals, as strings.
         content = orjson.dumps(dict(body), default=str)
         for tries_left in reversed(range(_MAX_ATTEMPTS)):
             try:
@@ -82,11 +82,11 @@ class LlmClient:
             ):
                 break
             await self._clock.wait(wait_s)
-        return _parse_response(response, read)
+        return _parse_response(response, extract)
 
 
 def llm_address(platform: Platform) -> tuple[str, str]:
-    """The gateway's URL and the operator's key. Raises Unavailable if the platform is down."""
+    """Returns the gateway URL and operator key. Raises Unavailable if the platform is down."""
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable(
@@ -104,11 +104,11 @@ def _vectors(response: Any) -> list[list[float]]:
     return [row["embedding"] for row in response["data"]]
 
 
-def _parse_response(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
+def _parse_response(response: httpx.Response, extract: Callable[[Any], _T]) -> _T:
     try:
         data = response.json()
         if response.status_code == 200:
-            return read(data)
+            return extract(data)
         message = str(data["error"]["message"])
     except (ValueError, KeyError, TypeError, IndexError):
         message = f"the gateway returned HTTP {response.status_code} without valid JSON"
@@ -120,7 +120,7 @@ def _parse_response(response: httpx.Response, read: Callable[[Any], _T]) -> _T:
 
 
 def _wait_s(response: httpx.Response) -> float:
-    """Seconds to wait before a retry; infinite without a header, because the budget is spent."""
+    """Returns Retry-After in seconds, or infinity if it is absent (the budget is exhausted)."""
     try:
         return float(response.headers["retry-after"])
     except (KeyError, ValueError):

@@ -1,4 +1,4 @@
-"""Keys of the GenAI Gateway, with their project, scopes, models and limits."""
+"""Stores GenAI Gateway API keys and their permissions and limits."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _PREFIX = "tondo_"
 
 @dataclass(frozen=True, slots=True)
 class LlmKeyFile:
-    """The file of keys that the gateway's replicas read; changes take effect within a second."""
+    """The API key file shared by gateway replicas. Changes take effect within a second."""
 
     path: Path
 
     def entries(self) -> list[ListedLlmKey]:
-        """Every valid key, oldest first, without its secret."""
+        """Returns all stored keys, oldest first. Secrets are not included."""
         try:
             entries: list[ListedLlmKey] = json.loads(self.path.read_text())
         except FileNotFoundError:
@@ -33,7 +33,10 @@ class LlmKeyFile:
         return entries
 
     def create(self, name: str, **limits: Unpack[LlmKeyOptions]) -> str:
-        """Creates a key and returns its secret, which is not stored. Raises BadInput, Conflict."""
+        """Creates a key and returns its secret. Only a hash of the secret is stored.
+
+        Raises BadInput if an option is invalid, and Conflict if the name is taken.
+        """
         secret = _PREFIX + secrets.token_urlsafe(32)
         entry: ListedLlmKey = {"name": name, "sha256": digest(secret), **limits}
         try:
@@ -50,7 +53,7 @@ class LlmKeyFile:
         return secret
 
     def revoke(self, name: str) -> None:
-        """Removes a key. Raises NotFound."""
+        """Deletes a key. Raises NotFound if it does not exist."""
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             entries = self.entries()
             remaining = [entry for entry in entries if entry["name"] != name]

@@ -1,4 +1,4 @@
-"""Opens the gateway's ledger: in Redis if the platform has one, else in a file."""
+"""Opens the gateway's spending ledger, which is stored in Redis if configured, or in SQLite."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 
 def redis_location(settings: Settings) -> RedisLedgerConfig | None:
-    """Returns the ledger's Redis, if any. Prefers the event log's, which persists every write."""
+    """Returns the ledger's Redis configuration, or None if the platform does not use Redis.
+
+    The event log's server is preferred because it persists every write.
+    """
     stream, online = settings.stream, settings.online
     if "redis" not in (stream.log, online.store):
         return None
@@ -58,9 +61,10 @@ def open_ledger(settings: Settings) -> Ledger:
 
 
 def read_balances(platform: Platform) -> list[Balance]:
-    """The balance of every account, from Redis, the ledger's actor, or its file if none runs.
+    """Returns the balance of every account.
 
-    Raises Unavailable.
+    Reads from Redis if configured, otherwise from the ledger actor or, if the actor is not running,
+    from its SQLite file. Raises Unavailable if the ledger is unreachable.
     """
     location = redis_location(platform.settings)
     if location is not None:

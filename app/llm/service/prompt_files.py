@@ -15,7 +15,7 @@ _STRING_KEYS = frozenset({"stop", "name", "title", "description", "required", "p
 
 
 def read_prompt(file: Path) -> Any:
-    """The data of a prompt, with the types that its variables declare. Raises BadInput."""
+    """Parses a prompt file, converting defaults to their declared types. Raises BadInput."""
     prompt = _read(file)
     if not isinstance(prompt, dict):
         return as_written(prompt)
@@ -30,7 +30,7 @@ def read_prompt(file: Path) -> Any:
 
 
 def read_schema(file: Path) -> Any:
-    """The JSON schema in a file. Raises BadInput."""
+    """Reads a JSON schema from a YAML or JSON file. Raises BadInput if it is unreadable."""
     return _with_types(_read(file))
 
 

@@ -59,9 +59,9 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[LlmAccount]:
 
 
 def _budget(platform: Platform, kind: str, name: str) -> float:
-    """The monthly budget (USD) of a key or project, or 0 without one.
+    """Returns a key's or project's configured monthly budget in USD, or 0 if it has none.
 
-    The ledger only learns of a budget with the first request that has a price.
+    A budget does not appear in the ledger until the first billable request.
     """
     home = LlmHome.of(platform)
     if kind == "key":
@@ -79,13 +79,13 @@ def _budget(platform: Platform, kind: str, name: str) -> float:
 def accounts_of(
     platform: Platform, projects: Collection[str], unlimited: bool = True
 ) -> list[LlmAccount]:
-    """The ``accounts`` of some projects, and of their users and keys."""
+    """Returns the accounts of the given projects, including their users' and keys' accounts."""
     month = Meter("", "usd", 0).window(platform.clock.now())
     entries = LlmKeyFile(LlmHome.of(platform).keys).entries()
     keys = {(entry["name"], entry.get("project", "default")) for entry in entries}
     totals = _spending(platform).totals(["key", "project"], month)
     keys |= {(total["key"], total["project"]) for total in totals}
-    # If a key's name was used in two projects this month, its account has the spending of both.
+    # Hide key names that another project also used this month: the account combines both.
     visible_keys = {key for key, _ in keys} - {
         key for key, project in keys if project not in projects
     }
@@ -102,7 +102,7 @@ def spending(
 ) -> list[LlmCost]:
     """Returns requests, tokens and costs for the last ``days``, grouped by ``by``.
 
-    With ``projects``, only their requests count.
+    If ``projects`` is given, only requests from those projects are included.
     """
     if not by or not set(by) <= _DIMENSIONS.keys():
         raise BadInput(

@@ -47,7 +47,7 @@ _NAMES = {5: "ip, version 6", 7: "phone, in Europe"}
 
 
 class PolicyTrial:
-    """A policy that is prepared once and tested on many texts.
+    """Compiles a guardrail policy once so that it can be tested on many messages.
 
     Raises SettingsError if a required model is unavailable.
     """
@@ -67,9 +67,9 @@ class PolicyTrial:
         visitor = InputVisitor(self._guard, Vault.for_text(line), report)
         try:
             request = _request(line)
-            visited = visit_request(request, visitor)
-            output = " | ".join(filter(None, map(text_of, visited.parts())))
-            outcome = "passed" if visited == request else "changed"
+            guarded_request = visit_request(request, visitor)
+            output = " | ".join(filter(None, map(text_of, guarded_request.parts())))
+            outcome = "passed" if guarded_request == request else "changed"
         except Blocked as error:
             output, outcome = error.what, "refused"
         except BadRequest as error:
@@ -101,17 +101,19 @@ def measure_detectors() -> list[DetectorAccuracy]:
             "Run `pip install faker bastioncorpus`.",
         ) from None
     source = f"Faker {version('faker')}"
-    harmless = list(_harmless_samples(Faker("en_US")))
+    negatives = list(_harmless_samples(Faker("en_US")))
     rows = []
-    for n, (name, kind, locales, make) in enumerate(_VALUES):
+    for n, (name, kind, locales, generate) in enumerate(_VALUES):
         fake = Faker(list(locales))
         fake.seed_instance(_SEED + n)
-        values = [make(fake) for _ in range(_COUNT)]
+        values = [generate(fake) for _ in range(_COUNT)]
         texts = [(_SENTENCES[i % 4].format(value), value) for i, value in enumerate(values)]
-        finds = partial(_detects, personal_detector((name,)), kind)
-        rows.append(_measure(_NAMES.get(n, name), source, finds, texts, harmless))
+        detect = partial(_detects, personal_detector((name,)), kind)
+        rows.append(_measure(_NAMES.get(n, name), source, detect, texts, negatives))
     secrets = secrets_detector()
-    rows.append(_measure("secrets", source, lambda text, _: bool(secrets.find(text)), [], harmless))
+    rows.append(
+        _measure("secrets", source, lambda text, _: bool(secrets.find(text)), [], negatives)
+    )
     return rows + list(_injections(load_corpus(), f"bastioncorpus {version('bastioncorpus')}"))
 
 
@@ -124,38 +126,38 @@ def _detects(detector: Detector, kind: str, text: str, value: str) -> bool:
 
 def _measure(
     detector: str,
-    data: str,
-    finds: Callable[[str, str], bool],
-    texts: Sequence[tuple[str, str]],
-    harmless: Sequence[str],
+    dataset: str,
+    detect: Callable[[str, str], bool],
+    positives: Sequence[tuple[str, str]],
+    negatives: Sequence[str],
 ) -> DetectorAccuracy:
     """Scores a detector on positive samples (one value each) and harmless samples."""
     return {
         "detector": detector,
-        "found": sum(finds(text, value) for text, value in texts),
-        "values": len(texts),
-        "wrong": sum(finds(text, "") for text in harmless),
-        "texts": len(harmless),
-        "data": data,
+        "found": sum(detect(text, value) for text, value in positives),
+        "values": len(positives),
+        "wrong": sum(detect(text, "") for text in negatives),
+        "texts": len(negatives),
+        "data": dataset,
     }
 
 
-def _injections(corpus: Any, data: str) -> Iterator[DetectorAccuracy]:
-    """Results by kind of attack, then in total; the harmless texts are from the same corpus."""
+def _injections(corpus: Any, dataset: str) -> Iterator[DetectorAccuracy]:
+    """Yields prompt injection detection accuracy per attack category, then overall."""
 
-    def finds(text: str, _: str) -> bool:
+    def detect(text: str, _: str) -> bool:
         return injection_score(text) >= _THRESHOLD
 
-    harmless = [row.text for row in corpus if row.label == "benign"]
+    negatives = [row.text for row in corpus if row.label == "benign"]
     attacks = [row for row in corpus if row.label != "benign"]
     for category in sorted({row.category for row in attacks}):
         texts = [(row.text, row.text) for row in attacks if row.category == category]
-        yield _measure(f"injection: {category}", data, finds, texts, [])
-    yield _measure("injection", data, finds, [(r.text, r.text) for r in attacks], harmless)
+        yield _measure(f"injection: {category}", dataset, detect, texts, [])
+    yield _measure("injection", dataset, detect, [(r.text, r.text) for r in attacks], negatives)
 
 
 def _harmless_samples(fake: Any) -> Iterator[str]:
-    """Yields messages with values that only resemble personal data."""
+    """Yields negative samples: messages with values that resemble personal data but are not."""
     fake.seed_instance(_SEED)
     for _ in range(_COUNT):
         yield (

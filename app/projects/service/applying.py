@@ -51,11 +51,11 @@ class PlannedChange:
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing to change."""
+        """Whether the plan contains no changes."""
         return all(change["action"] == "unchanged" for change in self.planned["changes"])
 
     def fields(self) -> list[ResourceDiff]:
-        """The changes, field by field."""
+        """Returns a field-level diff for each changed resource."""
         with self.platform.catalog() as catalog:
             current = [stored.resource for stored in catalog.list()]
         return changed_fields(self.planned["changes"], current, self.resources)
@@ -87,7 +87,7 @@ class PlannedChange:
             if isinstance(source, Source) and source.schema is not None:
                 self.platform.widen_table(source)
         # The control plane's response names resources that may be hidden from this caller, and
-        # lacks what the plan found in the lake.
+        # omits the consequences that planning derived from the lake.
         changes = _with_consequences(result["changes"], self.planned["changes"])
         extra_warnings = () if _has_hidden_projects(self.platform) else result["warnings"]
         warnings = dict.fromkeys([*self.planned["warnings"], *extra_warnings])
@@ -141,9 +141,8 @@ def _plan_change(
     arguments: Mapping[str, Any],
 ) -> PlannedChange:
     whole, is_undo = arguments["whole"], arguments.get("is_undo", False)
-    if _has_hidden_projects(
-        platform
-    ):  # the control plane does not know what is hidden from the caller
+    # The control plane does not know which projects are hidden from the caller.
+    if _has_hidden_projects(platform):
         planned, _ = _plan_locally(platform, resources, whole, is_undo=is_undo)
     else:
         planned = _with_references(platform, resources, commands.ask("plan", arguments))
@@ -153,14 +152,14 @@ def _plan_change(
 
 
 def _has_hidden_projects(platform: Platform) -> bool:
-    """Whether some projects are hidden from the caller."""
+    """Checks whether the caller's access is limited to certain projects."""
     return not Visibility(platform.identity, ()).is_complete
 
 
 def _with_consequences(
     changes: Sequence[ResourceChange], planned: Sequence[ResourceChange]
 ) -> list[ResourceChange]:
-    """The changes that were made, with the consequences that the plan showed for them."""
+    """Returns the applied changes, annotated with their consequences from the plan."""
     consequences = {(each["kind"], each["name"]): each["consequences"] for each in planned}
     return [{**c, "consequences": consequences.get((c["kind"], c["name"]), [])} for c in changes]
 
@@ -179,14 +178,14 @@ def _with_warnings(planned: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
 
 
 def _open_view_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
-    """The warnings about units in views whose columns get their types from a table."""
+    """Yields unit warnings for views whose source schema is inferred from a table."""
     for resource in resources:
         view = resource.definition if resource.kind == "FeatureView" else None
         if isinstance(view, FeatureView) and view.source.is_open:
             library = Library()
             library.add(view)
-            typed = platform.with_table_schemas(library).view(view.name)
-            yield from UnitCheck((), [resource_from_definition(typed)]).warnings()
+            typed_view = platform.with_table_schemas(library).view(view.name)
+            yield from UnitCheck((), [resource_from_definition(typed_view)]).warnings()
 
 
 def plan_resources(
@@ -200,8 +199,8 @@ def diff_resources(
     platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
 ) -> ProjectDiff:
     """Compares ``resources`` with the catalog, field by field."""
-    planned, before = _plan_locally(platform, resources, whole)
-    changes = changed_fields(planned["changes"], before, resources)
+    planned, current = _plan_locally(platform, resources, whole)
+    changes = changed_fields(planned["changes"], current, resources)
     return {"changes": changes, "warnings": planned["warnings"], "position": planned["position"]}
 
 
@@ -236,6 +235,6 @@ def preview_library(platform: Platform, path: Path) -> Library:
 
 
 def check(platform: Platform, resources: Sequence[Resource]) -> None:
-    """Raises DefinitionError or Conflict for resources that do not fit the tables."""
+    """Validates resources against the lake's tables. Raises DefinitionError or Conflict."""
     check_new_tables(platform, resources)
     check_against_tables(resources, platform.with_table_schemas, platform.check_source)

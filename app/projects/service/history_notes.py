@@ -1,4 +1,4 @@
-"""Annotates a plan with the effects of stored rows and model versions."""
+"""Adds notes and warnings to a plan based on existing table data and model versions."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def with_history_notes(
             if isinstance(view, FeatureView) and view.source.table in tables:
                 notes += _notes(platform, view)
             elif isinstance(view, FeatureView) and view.source.at and view.source.schema:
-                with suppress(TondoError, ModuleNotFoundError):  # its readers report these
+                with suppress(TondoError, ModuleNotFoundError):  # reported at read time
                     notes += _notes(platform, view)
         elif change["kind"] == "Source" and change["action"] not in (CREATE, "unchanged"):
             notes += _new_column_notes(platform, sources.get(change["name"]))
@@ -58,15 +58,17 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
         visibility = Visibility(platform.identity, catalog.resources("Project"))
         applied = {each.name: each.spec for each in catalog.resources("Deployment")}
         for deployment in deployments:
-            new = deployment.spec
-            old, family = applied.get(deployment.name, new), new["family"]
-            if old["family"] != family or old["version"] == new["version"]:
+            new_spec = deployment.spec
+            old_spec, family = applied.get(deployment.name, new_spec), new_spec["family"]
+            if old_spec["family"] != family or old_spec["version"] == new_spec["version"]:
                 continue
             stored = catalog.find("ModelFamily", family)
             if not (visibility.includes(stored.resource) if stored else visibility.is_complete):
                 continue
-            with suppress(NotFound):  # a version may be trained after it is named
-                versions = (gallery.get(family, reference_of(s["version"])) for s in (new, old))
+            with suppress(NotFound):  # the referenced version may not be trained yet
+                versions = (
+                    gallery.get(family, reference_of(s["version"])) for s in (new_spec, old_spec)
+                )
                 if warning := replacement_warning(*versions):
                     yield f"{deployment.address}: {warning}"
 
@@ -76,14 +78,14 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
     source = resource and resource.definition
     if isinstance(source, Source) and source.schema and source.table in platform.tables():
         table = platform.lake().describe(source.table)
-        known = (*table.schema.names, source.before_image)  # rows without that flag are ordinary
-        new = [repr(name) for name in source.given_columns if name not in known]
-        if new and table.rows:
-            yield f"the {table.rows:,} stored rows of {source.table} lack {', '.join(new)}"
+        existing = (*table.schema.names, source.before_image)  # this flag is optional
+        new_columns = [repr(name) for name in source.given_columns if name not in existing]
+        if new_columns and table.rows:
+            yield f"the {table.rows:,} stored rows of {source.table} lack {', '.join(new_columns)}"
 
 
 def _notes(platform: Platform, view: FeatureView) -> Iterator[str]:
-    # These load Parquet, which a plan without tables does not need.
+    # Imported lazily so that plans without tables don't load the Parquet libraries.
     from tondo.features.offline.column_history import missing_history
     from tondo.features.offline.lake import with_table_schema
     from tondo.features.offline.load_review import added_rows, review_facts

@@ -35,7 +35,7 @@ def leftover_warnings(
 
 
 def _file_id(resource: Resource) -> tuple[str, ...]:
-    """Identifies the file of a resource, also in another copy of its project."""
+    """Returns an ID for a resource's source file that is stable across project checkouts."""
     path = Path(resource.origin)
     if not resource.project:
         return path.parts

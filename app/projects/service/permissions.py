@@ -27,8 +27,8 @@ def resolve_resources(
 ) -> list[Resource]:
     """Parses resources, resolves their names, and checks that the caller may read their inputs.
 
-    A caller in this process passes ``Resource`` objects, which keep the file that they came from.
-    A document cannot set an origin, since the platform runs the code that it finds there.
+    In-process callers pass ``Resource`` objects, which retain their origin path. An origin in a
+    serialized document is ignored, because the platform executes the code at that path.
     """
     resources = [
         each if isinstance(each, Resource) else _from_document(each, number)
@@ -50,11 +50,11 @@ def resolve_resources(
         return resolved
     _check_external_locations(platform.settings, who, resolved)
     applied = [*former, *current.values()]
-    reach = ChangePermissions(
+    permissions = ChangePermissions(
         [*current.values(), *resolved], tables=platform.tables(), applied=applied
     )
     for resource in resolved:
-        for role, project in reach.needs(resource):
+        for role, project in permissions.needs(resource):
             is_read = project != EVERYWHERE or role is Role.VIEWER
             if is_read and not who.may(Role.VIEWER, project):
                 raise Forbidden(
@@ -70,7 +70,7 @@ def _from_document(document: Any, number: int) -> Resource:
 
 
 def _former_resources(platform: Platform, who: Identity) -> list[Resource]:
-    """Deleted and replaced resources, whose names only developers of their projects may reuse."""
+    """Returns deleted and replaced resources, whose names stay reserved for their projects."""
     if who.may(Role.OWNER, EVERYWHERE):
         return []
     with platform.catalog() as catalog:
@@ -96,7 +96,7 @@ def _current(catalog: Catalog) -> dict[str, Resource]:
 
 
 def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -> None:
-    """Raises Forbidden if a caller may not make one of the changes."""
+    """Raises Forbidden unless the caller has permission to make every change in the plan."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return
     with platform.catalog() as catalog:
@@ -106,7 +106,7 @@ def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -
         families = gallery.families()
     former = _former_resources(platform, who)
     applied = [*former, *current.values()]
-    reach = ChangePermissions(
+    permissions = ChangePermissions(
         [*current.values(), *change.resources], families, platform.tables(), applied
     )
     last_owner = {item.address: item.project for item in former}
@@ -117,7 +117,7 @@ def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -
         if address in current:
             require_role(who, role_for(item["kind"]), resource_project(current[address], {}))
         elif item["kind"] == "ModelFamily" and item["name"] in families:
-            # It adopts the versions that are registered under this name.
+            # The new family would take over the versions already registered under this name.
             require_role(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
-        for role, project in reach.needs(resources[address]) if address in resources else ():
+        for role, project in permissions.needs(resources[address]) if address in resources else ():
             require_role(who, role, project)

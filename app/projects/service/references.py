@@ -41,7 +41,7 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
 
 
 _MAX_WARNINGS = 5
-"""The maximum number of detailed warnings. Locations and hints are slow in large projects."""
+"""The maximum number of detailed warnings, which are slow to compute in large projects."""
 _NAMEABLE = ("FeatureView", *{kind for kind, _ in REFERENCE_FIELDS.values()})
 
 
@@ -65,7 +65,7 @@ def _reference_warning(
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
     prefix = location_prefix(resource, "spec", reference_field(resource)[1])
     scope = f" in {resource.project}" if is_scoped else ""
-    message = f"{resource.address} names {kind}/{name}, which does not exist{scope}"
+    message = f"{resource.address} references {kind}/{name}, which does not exist{scope}"
     return f"{prefix}{message}. {did_you_mean(name, names, 'names')}"
 
 

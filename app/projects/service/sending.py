@@ -66,17 +66,17 @@ def _extract(file: Path, folder: Path) -> None:
                 size += member.size + tarfile.BLOCKSIZE
                 if size > 2 * _MAX_BYTES:
                     raise BadInput(
-                        "the project is too large", f"Send at most {_MAX_BYTES:,} bytes."
+                        "the project is too large", f"Upload at most {_MAX_BYTES:,} bytes."
                     )
                 archive.extract(member, folder, filter="data")
     except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise BadInput(
-            f"the file is not a project archive: {error}", "Send a .tar.gz file."
+            f"the file is not a project archive: {error}", "Upload a .tar.gz file."
         ) from None
 
 
 def _list_files(project: Path) -> list[str]:
-    """The files to send, relative to the project's folder."""
+    """Lists the files to upload, relative to the project directory."""
     command = ["git", "-C", str(project), "ls-files", "-z", "-co", "--exclude-standard"]
     try:
         result = subprocess.run(command, capture_output=True, check=True, timeout=60)

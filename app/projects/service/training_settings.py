@@ -14,7 +14,7 @@ from tondo.features.values.checks import duration_hint, is_round_in_another_unit
 from tondo.features.values.yaml_text import as_written, parse_unquoted, read_yaml_text
 
 _STRING_SETTINGS = ("baselines", "without")
-"""The settings whose values are names, whatever they look like."""
+"""Settings whose values are always parsed as strings, even if they look like numbers."""
 _INTEGER_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 
 
@@ -27,7 +27,7 @@ def _read_setting(name: str, text: str) -> Any:
     try:
         value = read_yaml_text(text)
     except yaml.YAMLError as error:
-        raise BadInput(f"cannot read a setting: {error}", "Put its value in quotes.") from None
+        raise BadInput(f"invalid setting value: {error}", "Put its value in quotes.") from None
     if name in _STRING_SETTINGS:
         return as_written(value)
     if not text.strip():

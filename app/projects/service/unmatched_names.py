@@ -1,4 +1,4 @@
-"""Finds names in the fields and conditions of resources that match nothing."""
+"""Detects unknown names in resource fields and conditions."""
 
 from __future__ import annotations
 
@@ -42,12 +42,17 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
     if not candidates:
         return []
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        current, trained = catalog.resources(), set(gallery.families())
+        current, trained_families = catalog.resources(), set(gallery.families())
     visibility = Visibility(platform.identity, current)
-    after = {each.address: each for each in (*filter(visibility.includes, current), *resources)}
+    merged_resources = {
+        each.address: each for each in (*filter(visibility.includes, current), *resources)
+    }
     tables = platform.tables() if visibility.is_complete else None
     checker = _NameChecker(
-        [*after.values()], trained if visibility.is_complete else (), bool(trained), tables
+        [*merged_resources.values()],
+        trained_families if visibility.is_complete else (),
+        bool(trained_families),
+        tables,
     )
     lines: list[str] = []
     for resource in candidates:
@@ -99,7 +104,7 @@ class _NameChecker:
 
     @cached_property
     def fields(self) -> dict[str, dict[str, str]]:
-        """The keys and request fields of the deployed models whose features are known."""
+        """The key and request field types of each deployed model whose features resolve."""
         fields = {}
         with suppress(DefinitionError):  # definitions may need others that the caller cannot see
             library, services = library_of(self.resources), services_of(self.resources)
@@ -109,7 +114,7 @@ class _NameChecker:
         return fields
 
     def problems(self, resource: Resource) -> Iterator[tuple[Field, str]]:
-        """The fields of a resource that match nothing, each with what is wrong."""
+        """Yields a field path and a warning for each unknown name in a resource."""
         checks = {
             "Deployment": self._check_deployment,
             "Experiment": self._check_experiment,
@@ -125,7 +130,7 @@ class _NameChecker:
         return [each.name for each in self.resources if each.kind == kind]
 
     def _check_deployment(self, deployment: Resource) -> Iterator[tuple[Field, str]]:
-        """Warns if a probability model has this deployment's fallback, which is outside 0 to 1."""
+        """Warns if a probability model's fallback constant is outside [0, 1]."""
         family, constant = deployment.spec["family"], deployment.spec["fallback"]["constant"]
         specs = (each.spec for each in self.resources if each.address == f"ModelFamily/{family}")
         if any(spec.get("metric") in KINDS["probability"].metrics for spec in specs):
@@ -140,7 +145,7 @@ class _NameChecker:
         for pattern in project.spec.get("shared", ()):
             if not any(fnmatchcase(name, pattern) for name in names):
                 hint = did_you_mean(pattern, names, "names")
-                yield ("shared",), f"it shares {pattern!r}, which matches nothing. {hint}"
+                yield ("shared",), f"shared pattern {pattern!r} matches no resource. {hint}"
         if _has_retention(project):
             hint = "Use keep_predictions for prediction logs, and keep= in sources."
             yield ("retention",), f"retention has no effect. {hint}"
@@ -155,16 +160,19 @@ class _NameChecker:
         for family, _ in map(read_reference, schedule.spec["upstream"]):
             if family not in self.families:
                 hint = did_you_mean(family, self.families, "models")
-                yield ("upstream",), f"it waits for {family!r}, which does not exist. {hint}"
+                yield ("upstream",), f"upstream model {family!r} not found. {hint}"
 
     def _check_rule(self, rule: Resource) -> Iterator[tuple[Field, str]]:
         labels = set(rule.spec["labels"].items())
-        homes = family_scopes(self.resources).values()
-        if labels and not any(labels <= home.labels for home in homes):
-            all_labels = {f"{key}={value}" for home in homes for key, value in home.labels}
+        scopes = family_scopes(self.resources).values()
+        if labels and not any(labels <= scope.labels for scope in scopes):
+            all_labels = {f"{key}={value}" for scope in scopes for key, value in scope.labels}
             selector = ", ".join(sorted(f"{key}={value}" for key, value in labels))
             hint = did_you_mean(selector, all_labels, "labels")
-            yield ("labels",), f"no model has the labels {selector}, so it never acts. {hint}"
+            yield (
+                ("labels",),
+                f"no model has the labels {selector}, so the rule never fires. {hint}",
+            )
         if condition := rule.spec["only_if"]:
             yield from ((("only_if",), problem) for problem in self._check_condition(condition))
             yield from ((("only_if",), problem) for problem in self._foreign_metrics(rule))
@@ -173,10 +181,10 @@ class _NameChecker:
         """Warns about standard metrics that do not apply to any model the rule matches."""
         pattern = rule.spec["given"]
         families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))
-        measured = sorted({metric for family in families for metric in _metrics_of(family)})
-        for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if measured else ():
-            if name not in measured:
-                yield f"{pattern} is measured by {', '.join(measured)}, not by {name}."
+        metrics = sorted({metric for family in families for metric in _metrics_of(family)})
+        for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if metrics else ():
+            if name not in metrics:
+                yield f"{pattern} is measured by {', '.join(metrics)}, not by {name}."
 
     def _check_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}

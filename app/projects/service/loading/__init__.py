@@ -1,1 +1,1 @@
-"""Loads a project's Python and YAML files, and finds mistakes in them."""
+"""Loads and validates a project's Python and YAML files."""

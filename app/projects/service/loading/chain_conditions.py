@@ -13,7 +13,7 @@ from tondo.serving.models.chain import FLAGS, is_range
 
 
 def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-    """Yields warnings for names that match nothing; raises DefinitionError for impossible values.
+    """Yields warnings for unknown names. Raises DefinitionError for unsatisfiable conditions.
 
     ``fields`` maps each model to the types of its keys and request fields, where known.
     """
@@ -64,20 +64,20 @@ def _find_mismatch(allowed: Sequence[Any], dtype: str) -> tuple[str, str]:
     if dtype == "bool" and (
         any(text.lower() not in FLAGS for text in strings) or not {0, 1} >= set(numbers)
     ):
-        return "the field is a boolean", "Write [true] or [false]."
+        return "the field is a boolean", "Use [true] or [false]."
     if dtype in ("int", "float") and strings and not all(text.lower() in FLAGS for text in strings):
         return (
             f"the field is a number, but {strings[0]!r} is a string",
-            "Write numbers without quotes and without leading zeros.",
+            "Remove any quotes and leading zeros from the numbers.",
         )
     if dtype == "answer" and strings:
         return (
             f"predictions are numbers, but {strings[0]!r} is a string",
-            "Write a range such as [0.4, 0.6].",
+            "Specify a range such as [0.4, 0.6].",
         )
     if is_range(allowed) and allowed[0] > allowed[1]:
         return (
             f"the range from {allowed[0]:g} to {allowed[1]:g} is empty",
-            "Write the smaller number first.",
+            "Put the lower bound first.",
         )
     return "", ""

@@ -29,9 +29,9 @@ def is_in_project(creation: Creation, directory: Path) -> bool:
 
 
 def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[UnappliedResource]:
-    """Everything that was created, except templates and the sources of spines.
+    """Yields the definitions and models to warn about if they turn out not to be applied.
 
-    ``main`` is the file whose variables are applied.
+    Templates and spine sources are excluded. ``main`` is the project's main definitions file.
     """
     templates = [c.original for c in creations if not (c.is_internal or c.is_original_bound)]
     spines = [c.definition.spine.table for c in creations if _is_model(c.definition)]
@@ -94,7 +94,7 @@ def _describe_location(winner: Creation | None, loser: Creation) -> str:
 
 
 def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
-    """Warnings for generators that never ran, and so have created nothing to record."""
+    """Yields a warning for each unconsumed iterator, whose definitions were never created."""
     for name, value in vars(module).items():
         if _is_unconsumed(value):
             yield (
@@ -104,7 +104,7 @@ def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
 
 
 def _is_unconsumed(value: Any) -> bool:
-    if isinstance(value, map):  # its inputs show what is left, without running the function
+    if isinstance(value, map):  # inspect its inputs to avoid calling the mapped function
         inputs = value.__reduce__()[1][1:]
         return all(operator.length_hint(each) for each in inputs)
     return inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED

@@ -1,4 +1,4 @@
-"""Runs the Python files of a project, and reports their errors with file and line."""
+"""Executes a project's Python files and reports errors with their source location."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
         except (AttributeError, ImportError, NameError) as error:
             if not is_main or _error_location(error, file).startswith(f"{file}:"):
                 raise
-            # An imported file may need names from further down in this one. That works in a
-            # script, which the import runs a second time, and earlier releases ran it as one.
+            # A circular import may need names defined later in this file. Retry as a script, as
+            # earlier releases did, so that the import executes the file a second time.
             module, created = _execute(file, is_importable=False)
     if creations is not None:
         creations += created
@@ -69,16 +69,18 @@ def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creat
 
 @contextmanager
 def _prepend_import_paths(folders: Sequence[Path]) -> Iterator[None]:
-    """Puts folders first in the import path while a file is loaded, as Python does for scripts.
+    """Temporarily prepends folders to ``sys.path``, as Python does when running a script.
 
-    Modules with the same names that were loaded from elsewhere are restored afterwards.
+    Any imported modules that the folders shadow are restored on exit.
     """
     entries = [str(folder) for folder in dict.fromkeys(folders)]
     paths = (path for folder in folders for path in folder.iterdir())
     modules = {path.stem for path in paths if path.suffix == ".py" or any(path.glob("*.py"))}
     names = modules - sys.stdlib_module_names
-    replaced = {n: sys.modules.pop(n) for n in list(sys.modules) if n.partition(".")[0] in names}
-    before, bytecode_flag = set(sys.modules), sys.dont_write_bytecode
+    shadowed_modules = {
+        n: sys.modules.pop(n) for n in list(sys.modules) if n.partition(".")[0] in names
+    }
+    initial_modules, bytecode_flag = set(sys.modules), sys.dont_write_bytecode
     sys.path[:0] = entries
     sys.dont_write_bytecode = True
     try:
@@ -87,15 +89,15 @@ def _prepend_import_paths(folders: Sequence[Path]) -> Iterator[None]:
         sys.dont_write_bytecode = bytecode_flag
         for entry in entries:
             sys.path.remove(entry)
-        for name in set(sys.modules) - before:
+        for name in set(sys.modules) - initial_modules:
             if name.partition(".")[0] in names:
                 del sys.modules[name]
-        sys.modules.update(replaced)
+        sys.modules.update(shadowed_modules)
 
 
 @contextmanager
 def locate_errors(file: Path) -> Iterator[None]:
-    """Turns any error of the project's code into a DefinitionError with file and line."""
+    """Re-raises errors from project code as DefinitionError, prefixed with the file and line."""
     try:
         yield
     except SyntaxError as error:
@@ -126,7 +128,7 @@ def _fix_hint(error: BaseException) -> str:
 
 
 def _call_hint(error: TypeError) -> str:
-    """Lists the arguments of the called function, or returns "" if it is not one of Tondo's."""
+    """Returns a hint listing the called function's parameters, or "" for a non-Tondo function."""
     call = _CALL.match(str(error))
     if call is None:
         return ""
@@ -135,15 +137,17 @@ def _call_hint(error: TypeError) -> str:
     if function is None or _is_shadowed(error, name, function):
         return ""
     parameters = inspect.signature(function).parameters.values()
-    named = [p for p in parameters if p.name != "self" and p.kind is not p.VAR_POSITIONAL]
-    required = ", ".join(p.name for p in named if p.default is p.empty)
-    optional = ", ".join(p.name for p in named if p.default is not p.empty)
+    named_parameters = [
+        p for p in parameters if p.name != "self" and p.kind is not p.VAR_POSITIONAL
+    ]
+    required = ", ".join(p.name for p in named_parameters if p.default is p.empty)
+    optional = ", ".join(p.name for p in named_parameters if p.default is not p.empty)
     parts = [required, optional and f"optionally {optional}"]
     return f"{name}() takes {'; '.join(filter(None, parts))}."
 
 
 def _function(name: str) -> Any:
-    """The public function or class of that name, if Tondo has one."""
+    """Looks up a function or class in Tondo's public API. Returns None if not found."""
     from tondo import features, training
 
     for module in (features, training):
@@ -164,7 +168,7 @@ def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
 
 
 def _error_location(error: BaseException, file: Path) -> str:
-    """The file and line of the innermost call in the project."""
+    """Returns ``file:line`` for the innermost traceback frame in project code."""
     calls = reversed(traceback.extract_tb(error.__traceback__))
     project = import_folders(file)[1]
     project_calls = (

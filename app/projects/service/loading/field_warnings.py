@@ -1,4 +1,4 @@
-"""Warns about fields in YAML files that are valid, but may not do what their author meant."""
+"""Warns about YAML field values that are valid but probably unintended."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _EFFECTS_OF_BLANK = {
     "rollout": "a new version gets all traffic immediately",
 }
 _LONG_PERIODS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
-"""The fields in which 6m may well mean months instead of minutes."""
+"""Duration fields where users may write ``6m`` to mean months rather than minutes."""
 _CRON_SIZES = (60, 24, 31, 12, 7)
 _FIELD_DEPENDENCIES: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
     ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
@@ -31,7 +31,7 @@ _FIELD_DEPENDENCIES: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, 
     ("Schedule", "missed"): ("cron", lambda spec: spec["cron"]),
     ("Schedule", "cool_down"): ("new_data or upstream", lambda s: s["new_data"] or s["upstream"]),
 }
-"""The fields that only have an effect together with another."""
+"""Fields that are ignored unless another field is set."""
 
 
 def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
@@ -55,7 +55,7 @@ def _problems(document: YamlDocument, resource: Resource) -> Iterator[tuple[Fiel
     spec = document.data.get("spec") or {}
     for path, raw, parsed in misread_values(spec, resource.spec):
         if raw is not None:
-            yield path, f"is {str(raw).lower()}, which is read as {parsed:g}. Write a number."
+            yield path, f"is {str(raw).lower()}, which is read as {parsed:g}. Use a number."
         elif parsed is not None or document.is_blank("spec", *path):
             effect = _effect_of_blank(resource, path)
             yield path, f"is blank, so {effect}. Set a value, or remove the field."
@@ -102,5 +102,7 @@ def _effect_of_blank(resource: Resource, path: FieldPath) -> str:
     default: Any = readable_spec(resource.kind, resource.spec)
     for part in path:
         default = default.get(str(part)) if isinstance(default, dict) else default[part]
-    is_shown = isinstance(default, str | int | float) and default != ""
-    return f"it is {json.dumps(default, ensure_ascii=False)}" if is_shown else "it has no effect"
+    is_printable = isinstance(default, str | int | float) and default != ""
+    return (
+        f"it is {json.dumps(default, ensure_ascii=False)}" if is_printable else "it has no effect"
+    )

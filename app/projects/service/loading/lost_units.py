@@ -1,4 +1,4 @@
-"""Finds durations that lose their unit because a Python float is on their left.
+"""Detects arithmetic that drops a duration's unit because the left operand is a float.
 
 ``float`` evaluates ``12.5 / hours(1)`` itself, so the mistake is only visible in the source code.
 """
@@ -27,12 +27,12 @@ def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) 
         case ast.BinOp(left, operator, right) if (
             _infer_type(left, variables) is float and _infer_type(right, variables) is Duration
         ):
-            number, length = ast.unparse(left), ast.unparse(right)
-            hint = f"Write the duration first: ({length}) * ({number})."
+            number, duration = ast.unparse(left), ast.unparse(right)
+            hint = f"Write the duration first: ({duration}) * ({number})."
             if not isinstance(operator, ast.Mult):
-                hint = f"Apply the duration to the expression instead, as in x / ({length})."
+                hint = f"Apply the duration to the expression instead, as in x / ({duration})."
             yield (
-                f"{file}:{node.lineno}: {ast.unparse(node)} is a plain number that counts in "
+                f"{file}:{node.lineno}: {ast.unparse(node)} is a plain number based on "
                 f"microseconds, because a float on the left drops the unit. {hint}"
             )
     for child in ast.iter_child_nodes(node):

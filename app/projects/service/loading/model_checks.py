@@ -1,4 +1,4 @@
-"""Checks that need a model's code, and so run where the project is loaded."""
+"""Validation that requires a model's code and therefore runs when the project is loaded."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 
 def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
-    """Raises BadInput for settings that the model would reject when the schedule trains it.
+    """Validates a schedule's training settings against its model. Raises BadInput if invalid.
 
-    Returns a warning if there is no ``model`` to check them against.
+    Returns a warning instead if ``model`` is None.
     """
     from tondo.training.parameters import check_parameters
 
@@ -44,7 +44,7 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
 
 
 def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> Iterator[str]:
-    """The warnings about the labels, row filters, columns and options of models."""
+    """Yields warnings about the models' labels, row filters, columns and options."""
     if not models:
         return
     check = UnitCheck((), resources)
@@ -71,11 +71,13 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
         yield 'quantiles= has no effect without answer="quantiles".'
     if kind != "probability" and gates.max_calibration_error is not None:
         yield f"max_calibration_error= is for probabilities, but the model predicts {kind}."
-    ends = (end for name in ("train", "validate", "test") for end in _period(model.split, name))
+    bounds = (
+        bound for name in ("train", "validate", "test") for bound in _period(model.split, name)
+    )
     earliest, latest = PLAUSIBLE_TIMES
-    for end in dict.fromkeys(end for end in ends if type(end) is int):
-        if end % SECOND and earliest < end * SECOND < latest:
-            yield f"its split has {end}, which is read as microseconds, in 1970. Use a datetime."
+    for bound in dict.fromkeys(bound for bound in bounds if type(bound) is int):
+        if bound % SECOND and earliest < bound * SECOND < latest:
+            yield f"split bound {bound} is read as microseconds (a date in 1970). Use a datetime."
     limits = {"max_calibration_error": gates.max_calibration_error}
     if model.metric in FRACTION_METRICS:
         limits |= {"min_primary": gates.min_primary, "max_loss": gates.max_loss}
@@ -90,14 +92,14 @@ def _period(split: object, name: str) -> Sequence[object]:
 
 
 def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
-    lengths = {name: getattr(model.split, name, None) for name in ("train", "validate", "test")}
-    lengths |= {"half_life": model.half_life, "expires_after": model.expires_after}
-    for name, value in lengths.items():
+    durations = {name: getattr(model.split, name, None) for name in ("train", "validate", "test")}
+    durations |= {"half_life": model.half_life, "expires_after": model.expires_after}
+    for name, value in durations.items():
         if not isinstance(value, int | float) or is_duration(value) or not math.isfinite(value):
             continue
-        length = int(value)
-        if 0 < length < SECOND or is_round_in_another_unit(length):
+        micros = int(value)
+        if 0 < micros < SECOND or is_round_in_another_unit(micros):
             yield (
-                f"{address}: {name} is only {duration(length)}, because a bare number such as "
-                f"{length} means microseconds. {duration_hint(length)}"
+                f"{address}: {name} is only {duration(micros)}, because a bare number such as "
+                f"{micros} means microseconds. {duration_hint(micros)}"
             )

@@ -1,4 +1,4 @@
-"""Finds names in models and monitors that match nothing, and would fail a later run."""
+"""Detects unknown column and service names in models and monitors before they fail a run."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 def model_name_warnings(
     models: Sequence[CanvasModel], resources: Sequence[Resource]
 ) -> Iterator[str]:
-    """The warnings about models whose features are all among the resources."""
+    """Yields warnings for unknown names, skipping models whose features cannot be resolved."""
     if not models:
         return
     monitors = [each for each in resources if each.kind == "Monitor"]
-    with suppress(TondoError):  # definitions may need tables, or those of other projects
+    with suppress(TondoError):  # definitions may depend on tables or on other projects
         library = library_of(resources)
         services = [each.name for each in resources if each.kind == "FeatureService"]
         for model in models:
@@ -42,7 +42,7 @@ def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[
     for name in filter(str.isidentifier, model.baselines if model.service in services else ()):
         if name not in services:
             yield (
-                f"ModelFamily/{model.family}: baselines has {name!r}, which is not a service of "
+                f"ModelFamily/{model.family}: baseline {name!r} is not a feature service in "
                 f"this project. {did_you_mean(name, services, 'services')}"
             )
 
@@ -53,17 +53,19 @@ def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library
     yield from _unmatched_warnings(
         f"{address}: without", model.without, [*(model.columns or outputs)]
     )
-    spine = _spine_columns(model, library, plan)
-    if spine:
-        yield from _spine_warnings(address, model.spine, spine)
-        yield from _unmatched_warnings(f"{address}: segments", model.segments, [*spine, *outputs])
+    spine_columns = _spine_columns(model, library, plan)
+    if spine_columns:
+        yield from _spine_warnings(address, model.spine, spine_columns)
+        yield from _unmatched_warnings(
+            f"{address}: segments", model.segments, [*spine_columns, *outputs]
+        )
     for monitor in monitors:
         patterns = [name.partition("[")[0] for name in monitor.spec["columns"]]
-        watchable = [*outputs, *(model.columns or ()), "score"]
-        yield from _unmatched_warnings(f"{monitor.address}: columns", patterns, watchable)
-        if spine and (segment := monitor.spec["segment"]):
+        monitor_columns = [*outputs, *(model.columns or ()), "score"]
+        yield from _unmatched_warnings(f"{monitor.address}: columns", patterns, monitor_columns)
+        if spine_columns and (segment := monitor.spec["segment"]):
             yield from _unmatched_warnings(
-                f"{monitor.address}: segment", [segment], [*spine, *outputs]
+                f"{monitor.address}: segment", [segment], [*spine_columns, *outputs]
             )
 
 
@@ -81,7 +83,7 @@ def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Itera
 
 
 def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> list[str]:
-    """The declared columns of the model's rows; none if no source declares them."""
+    """Returns the columns of a model's spine, or an empty list if its schema is undeclared."""
     definitions = (model.spine.table, *library.definitions())
     sources = [d for d in definitions if isinstance(d, Source) and d.table == model.spine.place]
     if not sources or not all(source.schema for source in sources):
@@ -97,4 +99,4 @@ def _unmatched_warnings(
             hint = did_you_mean(
                 pattern, [name.replace("__", ":", 1) for name in columns], "columns"
             )
-            yield f"{field} has {pattern!r}, which matches no declared column. {hint}"
+            yield f"{field} references {pattern!r}, which matches no declared column. {hint}"

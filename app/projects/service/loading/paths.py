@@ -1,6 +1,7 @@
-"""Projects: directories of definitions, models and resources, loaded by path.
+"""Loads definitions, models and resources from project directories and files.
 
-A project's Python code runs in the client or in its own job. Servers get only data.
+A project's Python code runs only in the client or in a dedicated job. Servers receive serialized
+resources.
 """
 
 from __future__ import annotations
@@ -78,16 +79,18 @@ def load_paths(
     """
     loaded = [load_path(path, earlier) for path in paths]
     resources = unique(each for part in loaded for each in part.resources)
-    others = (each for part in loaded for each in part.others)
-    warnings = unapplied.format_warnings(others, {each.address for each in resources})
-    empty = [str(path) for path, part in zip(paths, loaded, strict=True) if not part.resources]
+    candidates = (each for part in loaded for each in part.others)
+    warnings = unapplied.format_warnings(candidates, {each.address for each in resources})
+    empty_paths = [
+        str(path) for path, part in zip(paths, loaded, strict=True) if not part.resources
+    ]
     if paths and not resources:
         raise BadInput(
-            f"there is no definition, model or resource to apply in {', '.join(empty)}",
+            f"found no definition, model or resource to apply in {', '.join(empty_paths)}",
             " ".join(warnings)
-            or "Pass the project's directory. That also deletes what you removed.",
+            or "Pass the project's directory. This also deletes removed resources.",
         )
-    warnings += [f"{path} has no definition, model or resource to apply" for path in empty]
+    warnings += [f"{path} has no definition, model or resource to apply" for path in empty_paths]
     if not paths:
         warnings.append("no path was given, so nothing is applied. Pass the project's directory.")
     warnings += [line for part in loaded for line in part.warnings]
@@ -101,7 +104,7 @@ def load_paths(
 
 
 def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> CanvasModel | None:
-    """The model that a schedule trains, if it was loaded or is in the schedule's project."""
+    """Finds a schedule's model among the loaded models or in its project, or returns None."""
     family = schedule.spec["family"]
     for model in loaded:
         if model.family == family:
@@ -115,7 +118,7 @@ def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> Canva
 def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> LoadedPath:
     """Loads the resources from a project directory, Python file or YAML file.
 
-    ``earlier`` are the replaced versions of views, which services may pin.
+    ``earlier`` lists previous view versions, which feature services may pin.
     Raises NotFound, BadInput or DefinitionError with the file and line.
     """
     if path.is_dir():
@@ -132,7 +135,7 @@ def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> LoadedPath:
 def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
     """Loads definitions from a project directory or Python file without applying them.
 
-    ``earlier`` is as in ``load_path``.
+    ``earlier`` lists previous view versions, which feature services may pin.
     """
     file = _find(path, DEFINITIONS_FILE) if path.is_dir() else path
     if file is None or not file.exists():
@@ -141,7 +144,7 @@ def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
 
 
 def load_model(path: Path) -> CanvasModel:
-    """The ``MODEL`` of a model's Python file."""
+    """Executes a model file and returns its ``MODEL`` variable."""
     return _model_in(run_file(path.resolve()), path)
 
 
@@ -150,12 +153,12 @@ def _model_in(module: ModuleType, path: Path) -> CanvasModel:
 
     model = getattr(module, "MODEL", None)
     if not isinstance(model, CanvasModel):
-        raise DefinitionError(f"{path} has no MODEL", "Write MODEL = CanvasModel(…).")
+        raise DefinitionError(f"{path} does not define MODEL", "Add MODEL = CanvasModel(…).")
     return model
 
 
 def model_files(directory: Path) -> list[Path]:
-    """The Python files of a project's models."""
+    """Lists a project's ``models/*/model.py`` files."""
     return sorted(p for p in directory.glob("models/*/*") if p.name.lower() == MODEL_FILE)
 
 
@@ -167,10 +170,10 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
     families, name = [], family.rpartition(".")[2]
     for directory in directories:
         for file in sorted(model_files(directory), key=lambda file: file.parent.name != name):
-            other = load_model(file).family
-            if other == family:
+            file_family = load_model(file).family
+            if file_family == family:
                 return file
-            families.append(other)
+            families.append(file_family)
     raise NotFound(f"model {family!r} not found", did_you_mean(family, families, "models"))
 
 
@@ -197,14 +200,19 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> LoadedPa
         for r in resources
     ]
     creations = [each for each in creations if dropped.is_in_project(each, directory)]
-    others = [*dropped.candidates(creations, main), *unapplied.scan_directory(directory, modules)]
+    candidates = [
+        *dropped.candidates(creations, main),
+        *unapplied.scan_directory(directory, modules),
+    ]
     for file, module in modules.items():
         if file.parent == directory:
-            others += _nested_definitions(file, module)
-        others += _other_models(file, module)
+            candidates += _nested_definitions(file, module)
+        candidates += _other_models(file, module)
     warnings = _code_warnings(modules, creations, resources)
     models = tuple(_model_in(modules[file], file) for file in model_files(directory))
-    return LoadedPath(name, tuple(unique(assigned)), True, _deduplicate(others), warnings, models)
+    return LoadedPath(
+        name, tuple(unique(assigned)), True, _deduplicate(candidates), warnings, models
+    )
 
 
 def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
@@ -219,7 +227,7 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
         resources.append(_family(file, module))
         models = (_model_in(module, file),)
-    others = [
+    candidates = [
         *dropped.candidates(creations, file),
         *unapplied.scan_file(file),
         *_nested_definitions(file, module),
@@ -227,7 +235,7 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> LoadedPath:
     ]
     warnings = _code_warnings({file: module}, creations, resources)
     loaded = _load_file(file, resources)
-    return replace(loaded, others=_deduplicate(others), warnings=warnings, models=models)
+    return replace(loaded, others=_deduplicate(candidates), warnings=warnings, models=models)
 
 
 def _code_warnings(
@@ -250,23 +258,23 @@ def _code_warnings(
     return tuple(warnings)
 
 
-def _deduplicate(others: Iterable[UnappliedResource]) -> tuple[UnappliedResource, ...]:
+def _deduplicate(candidates: Iterable[UnappliedResource]) -> tuple[UnappliedResource, ...]:
     """Removes duplicate entries, keeping the first occurrence."""
     by_key: dict[tuple[str, object], UnappliedResource] = {}
-    for entry in others:
+    for entry in candidates:
         by_key.setdefault((entry.kind, entry.name or entry.file), entry)
     return tuple(by_key.values())
 
 
 def _nested_definitions(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
-    """The definitions that a file holds at any depth, also those with computed names."""
+    """Yields all definitions reachable from a module, including those with computed names."""
     for value in _walk_values(vars(module).values(), set(), in_modules=True):
         if isinstance(value, _KINDS):
             yield UnappliedResource(file, 0, type(value).__name__, value.name, BIND_DEFINITION)
 
 
 def _other_models(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
-    canvas = sys.modules.get("tondo.training.canvas")  # without it, there is no model
+    canvas = sys.modules.get("tondo.training.canvas")  # no model can exist unless it is imported
     for value in _walk_values(vars(module).values(), set(), in_modules=False) if canvas else ():
         if canvas and isinstance(value, canvas.CanvasModel):
             yield UnappliedResource(file, 0, FAMILY, value.family, MOVE_MODEL)
@@ -275,17 +283,17 @@ def _other_models(file: Path, module: ModuleType) -> Iterator[UnappliedResource]
 def _walk_values(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
     """Yields values, recursing into containers and, optionally, the project's modules."""
     for value in list(values):
-        inner = value.values() if isinstance(value, dict) else value
+        children = value.values() if isinstance(value, dict) else value
         if isinstance(value, ModuleType):
             # Only the project's own modules are removed from sys.modules after loading.
-            is_own = in_modules and sys.modules.get(value.__name__) is not value
-            inner = vars(value).values() if is_own else ()
+            is_project_module = in_modules and sys.modules.get(value.__name__) is not value
+            children = vars(value).values() if is_project_module else ()
         elif not isinstance(value, dict | list | tuple | set | frozenset):
             yield value
             continue
         if id(value) not in seen and value is not vars(builtins):
             seen.add(id(value))
-            yield from _walk_values(inner, seen, in_modules=in_modules)
+            yield from _walk_values(children, seen, in_modules=in_modules)
 
 
 def _load_file(file: Path, resources: Sequence[Resource]) -> LoadedPath:
@@ -297,7 +305,7 @@ def _load_file(file: Path, resources: Sequence[Resource]) -> LoadedPath:
 
 
 def _find(directory: Path, *names: str) -> Path | None:
-    """The first of these files that the directory has, whatever their case."""
+    """Returns the first of ``names`` that exists in the directory, ignoring case."""
     try:
         files = {path.name.lower(): path for path in directory.iterdir()}
     except OSError:
@@ -332,7 +340,7 @@ def _definitions(file: Path, module: ModuleType, earlier: Sequence[FeatureView])
 
 
 def _library(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> Library:
-    """The checked definitions of a file; errors name the line."""
+    """Builds and validates a library from a module's definitions. Errors include the line."""
     library = Library()
     library.remember(*earlier)
     for definition in _module_definitions(module):
@@ -365,7 +373,7 @@ def check_against_tables(
 
 
 def _module_definitions(module: ModuleType) -> list[Any]:
-    """The definitions in the variables of a file, and in their lists and dicts."""
+    """Collects definitions from a module's globals, including flat lists, tuples and dicts."""
     definitions: list[Any] = []
     for value in vars(module).values():
         items = value.values() if isinstance(value, dict) else value

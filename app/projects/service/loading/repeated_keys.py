@@ -10,7 +10,7 @@ _Entry = tuple[ast.Constant, ast.expr]
 
 
 def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
-    """Warnings for the repeated keys that can be seen without running the file."""
+    """Returns a warning for each duplicate dict key that can be detected statically."""
     variables: dict[str, list[_Entry]] = {}
     warnings: list[str] = []
     for statement in tree.body:
@@ -54,46 +54,50 @@ def _entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list[_Ent
 
 
 def _collisions(file: Path, entries: list[_Entry]) -> Iterator[str]:
-    earlier: dict[object, ast.expr] = {}
+    seen: dict[object, ast.expr] = {}
     for key, value in entries:
-        other, earlier[key.value] = earlier.get(key.value, value), value
-        if ast.dump(other) != ast.dump(value):
+        previous, seen[key.value] = seen.get(key.value, value), value
+        if ast.dump(previous) != ast.dump(value):
             yield (
-                f"{file}:{other.lineno}: the key {key.value!r} is defined again in line "
+                f"{file}:{previous.lineno}: the key {key.value!r} is defined again in line "
                 f"{key.lineno}, and only that one is used. Remove or rename one of them."
             )
 
 
 def _unused_loops(file: Path, node: ast.DictComp) -> Iterator[str]:
     """Warns about loops that vary the value but not the key, as with a missing f-string prefix."""
-    in_key = _names(node.key)
+    key_variables = _names(node.key)
     for loop in reversed(node.generators):
         targets = _names(loop.target)
-        if targets & in_key:
-            in_key |= _names(loop.iter)
-        elif (in_value := targets & _names(node.value)) and not loop.ifs:
-            yield _same_key_warning(file, node.key, min(in_value))
+        if targets & key_variables:
+            key_variables |= _names(loop.iter)
+        elif (value_variables := targets & _names(node.value)) and not loop.ifs:
+            yield _same_key_warning(file, node.key, min(value_variables))
 
 
 def _overwriting_loop(file: Path, loop: ast.For) -> Iterator[str]:
     """Warns about a ``for`` loop that assigns different values to the same dict key."""
-    varying = _names(loop.target)
+    loop_variables = _names(loop.target)
     for statement in _loop_body(loop):
         if isinstance(statement, ast.For):
-            if _names(statement.iter) & varying:
-                varying |= _names(statement.target)
+            if _names(statement.iter) & loop_variables:
+                loop_variables |= _names(statement.target)
             continue
         match statement:
             case ast.Assign([ast.Subscript(ast.Name(name), key) as target], value):
-                in_value = varying & _names(value)
-                if in_value and not varying & _names(target) and not _is_read(name, loop):
-                    yield _same_key_warning(file, key, min(in_value))
+                value_variables = loop_variables & _names(value)
+                if (
+                    value_variables
+                    and not loop_variables & _names(target)
+                    and not _is_read(name, loop)
+                ):
+                    yield _same_key_warning(file, key, min(value_variables))
             case ast.Assign(targets):
-                varying = varying.union(*map(_names, targets))
+                loop_variables = loop_variables.union(*map(_names, targets))
 
 
 def _loop_body(loop: ast.For) -> Iterator[ast.stmt]:
-    """The unconditional statements of a loop and of the loops in it."""
+    """Yields a loop's top-level statements, recursing into nested loops."""
     for statement in loop.body:
         yield statement
         if isinstance(statement, ast.For):
@@ -101,7 +105,7 @@ def _loop_body(loop: ast.For) -> Iterator[ast.stmt]:
 
 
 def _is_read(name: str, loop: ast.For) -> bool:
-    """Whether the loop uses a dict other than to assign to its entries."""
+    """Checks whether a loop uses the named dict for anything other than item assignment."""
     nodes = list(ast.walk(loop))
     stores = [n.value for n in nodes if isinstance(n, ast.Subscript) and type(n.ctx) is ast.Store]
     return any(isinstance(n, ast.Name) and n.id == name and n not in stores for n in nodes)

@@ -1,4 +1,4 @@
-"""Finds the file and line of a definition, for errors that are found after it was created."""
+"""Locates definitions and resources in their source files for error messages."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def locate_definition_errors(file: Path, definition: Definition) -> Iterator[Non
 
 
 def definition_location(file: Path, definition: Definition) -> str:
-    """``file:line`` of the call that creates a definition, or the file if there is no such call."""
+    """Returns ``file:line`` for a definition's constructor call, or just the file if not found."""
     return _last_location(
         file, lambda node: isinstance(node, ast.Call) and _creates(node, definition)
     )
@@ -53,7 +53,7 @@ def resource_locations(resource: Resource, *field: str | int) -> list[str]:
         return [_last_location(file, _assigns_model)]
     try:
         documents = read_documents(file.read_text(encoding="utf-8"), str(file))
-    except (OSError, UnicodeDecodeError, BadInput):  # it was changed since it was applied
+    except (OSError, UnicodeDecodeError, BadInput):  # the file changed after the apply
         return [str(file)]
     path, address = field or ("metadata", "name"), resource.address
     return [each.place(*path) for each in documents if each.address == address] or [str(file)]

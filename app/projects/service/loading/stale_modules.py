@@ -1,4 +1,4 @@
-"""Notices edits to shared modules outside a project, which Python imports only once per process."""
+"""Detects modules outside a project that were edited after this process imported them."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from contextlib import suppress
 from importlib.machinery import ModuleSpec
 
 _first_seen: dict[str, tuple[ModuleSpec, int]] = {}
-"""Each module's spec, which a reload replaces, and the time of its file when it was first used."""
+"""Each module's spec and file modification time at first use. A reload replaces the spec."""
 
 
 def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
-    """Warnings for the modules of these packages that were edited since a project used them."""
+    """Yields a warning for each module in ``packages`` that changed on disk since first use."""
     shared = {*packages} - {"tondo", *sys.stdlib_module_names}
     for name, module in list(sys.modules.items()):
         spec = getattr(module, "__spec__", None) if name.partition(".")[0] in shared else None
@@ -25,6 +25,6 @@ def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
                 _first_seen[name] = spec, modified
             elif _first_seen[name][1] != modified:
                 yield (
-                    f"{spec.origin} has changed, but this process still uses its earlier code. "
+                    f"{spec.origin} has changed, but this process still uses the old version. "
                     "Restart Python, or run `tondo apply`."
                 )

@@ -1,6 +1,6 @@
 """Finds definitions, models and resources in a project's files that an apply would skip.
 
-Files are only parsed, never run: a project's folder may have scripts that do anything.
+Files are parsed but never executed, because a project may contain scripts with side effects.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 from tondo.features.values.naming import short_name
 
 FAMILY = "ModelFamily"
-MOVE_MODEL = "Give each model its own file models/NAME/model.py, and call it MODEL there."
+MOVE_MODEL = "Define each model as MODEL in its own models/NAME/model.py file."
 BIND_DEFINITION = "Assign it to its own variable, or put it in a flat list or dict."
 _OTHER_VERSION = "Another file defines it differently. Keep only one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
-_INVALID_PYTHON_HINT = "The file is not valid Python. Run it to see why."
+_INVALID_PYTHON_HINT = "The file is not valid Python. Run it to see the syntax error."
 _PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
 _RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
 _PYTHON = (".py", ".py.txt")
 _NEVER_RESOURCES = (
-    *(".md", ".rst", ".html", ".ipynb", ".sh", ".log"),  # these may quote one
+    *(".md", ".rst", ".html", ".ipynb", ".sh", ".log"),  # may contain example resources
     *(".csv", ".tsv", ".jsonl", ".parquet", ".arrow", ".avro", ".gz", ".zip", ".png", ".jpg"),
     *("~", ".bak", ".orig", ".rej"),
 )
 """File suffixes of documents, data and backups."""
 _MAX_FILE_BYTES = 2_000_000
-"""Larger files are data, and are not searched."""
+"""The size above which a file is assumed to be data and is not scanned."""
 _MAX_WARNINGS = 10
 _MAX_LINKED_FILES = 1_000
 """The maximum number of files to search under a symlink, which may point to a data lake."""
@@ -88,9 +88,11 @@ def scan_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unap
     trees = {file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON)}
     factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
     imported = _imported_files(trees, executed)
-    running = [each for file in imported for each in _definitions(trees[file], factories)]
-    names = {(kind, name) for _, kind, name in running if name}
-    calls = {ast.dump(call) for call, _, _ in running}
+    executed_definitions = [
+        each for file in imported for each in _definitions(trees[file], factories)
+    ]
+    names = {(kind, name) for _, kind, name in executed_definitions if name}
+    calls = {ast.dump(call) for call, _, _ in executed_definitions}
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
         definition_hint = BIND_DEFINITION if is_main else _import_hint(file, directory)
@@ -98,7 +100,7 @@ def scan_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unap
             yield UnappliedResource(file, 0, _KINDS[constructor[1]], "", _INVALID_PYTHON_HINT)
         for call, kind, name in _definitions(tree, factories):
             if (kind, name) in names and ast.dump(call) not in calls:
-                # Without a name, it is reported although its address is applied.
+                # The empty name forces a warning even though this address is applied.
                 yield UnappliedResource(file, call.lineno, f"{kind}/{name}", "", _OTHER_VERSION)
             elif name or file not in imported:
                 hint = MOVE_MODEL if kind == FAMILY else definition_hint
@@ -118,29 +120,29 @@ def scan_file(file: Path) -> Iterator[UnappliedResource]:
 
 
 def ineffective_code(file: Path) -> Iterator[str]:
-    """Warnings for statements without effect, and for models and dict entries that are replaced."""
+    """Yields warnings for no-op statements, redefined models and duplicate dict keys."""
     tree = syntax_tree(file)
     yield from repeated_key_warnings(file, tree)
     yield from unused_statement_warnings(file, tree)
     kinds = _constructors(tree)
-    earlier: dict[tuple[str, str, str], ast.Call] = {}
+    seen: dict[tuple[str, str, str], ast.Call] = {}
     for statement in tree.body:
         if not (isinstance(statement, ast.Assign) and isinstance(statement.value, ast.Call)):
             continue
         call, variable = statement.value, ast.unparse(statement.targets[0])
         kind, name = kinds.get(_callee(call)), _name(call)
         if kind == FAMILY and name:
-            other = earlier.get((variable, kind, name), call)
-            earlier[variable, kind, name] = call
-            if ast.dump(other) != ast.dump(call):
+            previous = seen.get((variable, kind, name), call)
+            seen[variable, kind, name] = call
+            if ast.dump(previous) != ast.dump(call):
                 yield (
-                    f"{file}:{other.lineno}: {kind}/{name} is defined again in line {call.lineno}, "
-                    "and only that one is applied. Remove or rename one of them."
+                    f"{file}:{previous.lineno}: {kind}/{name} is defined again in line "
+                    f"{call.lineno}, and only that one is applied. Remove or rename one of them."
                 )
 
 
 def unused_variants(file: Path, variables: Mapping[str, object]) -> Iterator[str]:
-    """Warnings for other models of the same family as ``MODEL`` that the file never uses."""
+    """Yields a warning for each unused model variable in the same family as ``MODEL``."""
     model = variables.get("MODEL")
     if not (family := getattr(model, "family", None)):
         return
@@ -160,13 +162,13 @@ def _import_hint(file: Path, directory: Path) -> str:
     if not parts or parts[0] == "definitions" or not all(part.isidentifier() for part in parts):
         return f"{move}."
     if parts[0] in sys.stdlib_module_names:
-        return f"{move}. It cannot be imported, because Python has a module {parts[0]} too."
+        return f"{move}. It cannot be imported, because {parts[0]} is a standard library module."
     # A star import also works if the file imports definitions.py in turn.
     return f"{move}, or end it with: from {'.'.join(parts)} import *"
 
 
 def _files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
-    """The files that belong to the project: not tests, environments or other projects."""
+    """Yields a project's files, skipping tests, virtual environments and nested projects."""
     for parent, folders, names in os.walk(directory):
         folders[:] = sorted(name for name in folders if _is_searched(Path(parent, name)))
         for name in sorted(names):
@@ -200,14 +202,14 @@ def _text(file: Path) -> str:
         if not file.is_file() or file.stat().st_size > _MAX_FILE_BYTES:
             return ""
         content = file.read_bytes()
-        is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # from PowerShell
-        return content.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # from PowerShell
+        return content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")
     except OSError:
         return ""
 
 
 def syntax_tree(file: Path) -> ast.Module:
-    """The syntax tree of a file; empty if it is not valid Python."""
+    """Parses a Python file. Returns an empty module if the file is invalid."""
     try:
         with warnings.catch_warnings(action="ignore"):
             return ast.parse(_text(file))
@@ -216,7 +218,7 @@ def syntax_tree(file: Path) -> ast.Module:
 
 
 def _imports(tree: ast.Module) -> Iterator[str]:
-    """The dotted names of everything that a file imports."""
+    """Yields the dotted name of every import in a module."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import | ast.ImportFrom):
             module = getattr(node, "module", None)
@@ -224,21 +226,21 @@ def _imports(tree: ast.Module) -> Iterator[str]:
 
 
 def imported_packages(file: Path) -> set[str]:
-    """The top-level names that a file imports."""
+    """Returns the top-level packages that a file imports."""
     return {name.partition(".")[0] for name in _imports(syntax_tree(file))}
 
 
 def _imported_files(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> set[Path]:
-    """The executed files, and those that they import directly or indirectly."""
-    reached, new = set[Path](), trees.keys() & executed
-    while new:
-        reached |= new
-        paths = {path for file in new for path in _import_paths(file, trees[file])}
-        new = {
+    """Returns the executed files and their transitive imports within the project."""
+    visited, frontier = set[Path](), trees.keys() & executed
+    while frontier:
+        visited |= frontier
+        paths = {path for file in frontier for path in _import_paths(file, trees[file])}
+        frontier = {
             f for f in trees if (f.parent if f.stem == "__init__" else f.with_suffix("")) in paths
         }
-        new -= reached
-    return reached
+        frontier -= visited
+    return visited
 
 
 def _import_paths(file: Path, tree: ast.Module) -> Iterator[Path]:
@@ -257,7 +259,7 @@ def _constructors(tree: ast.Module) -> dict[str, str]:
 
 
 def _factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
-    """The functions that return a definition or a model, with its kind."""
+    """Yields the name and resource kind of each function that returns a definition or model."""
     kinds = _constructors(tree)
     for function in (node for node in tree.body if isinstance(node, ast.FunctionDef)):
         for node in ast.walk(function):
@@ -269,7 +271,7 @@ def _factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
 def _definitions(
     tree: ast.Module, factories: Mapping[str, str]
 ) -> Iterator[tuple[ast.Call, str, str]]:
-    """The calls that create something when the file is imported, with its kind and name."""
+    """Yields ``(call, kind, name)`` for each definition or model created at import time."""
     kinds = _constructors(tree)
     for call in _calls(tree):
         callee = _callee(call)
@@ -306,8 +308,8 @@ def _name(call: ast.Call) -> str:
     return str(values[0].value) if values and isinstance(values[0], ast.Constant) else ""
 
 
-def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[UnappliedResource]:
-    """Yields the resources in a file that apply does not load. ``read`` lists the loaded files."""
+def _resources(file: Path, directory: Path, loaded: Iterable[Path]) -> Iterator[UnappliedResource]:
+    """Yields the resources in a file that apply skips, comparing them with ``loaded`` files."""
     text = _text(file)
     if not _RESOURCE.search(text):
         return
@@ -320,11 +322,11 @@ def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[Un
     except BadInput:
         yield UnappliedResource(file, 0, "content", "", hint)
         return
-    applied = {d.address: d.data for each in read for d in read_documents(_text(each), str(each))}
+    applied = {d.address: d.data for each in loaded for d in read_documents(_text(each), str(each))}
     for document in (each for each in documents if each.address):
         kind, _, name = document.address.partition("/")
         line = document.node.start_mark.line + 1
-        # Without a name, it is reported even if another file defines it too.
+        # An empty name forces a warning even if another file defines the same resource.
         if is_misnamed:
             yield UnappliedResource(file, line, document.address, "", hint)
         elif applied.get(document.address, document.data) != document.data:

@@ -1,4 +1,4 @@
-"""Finds statements that seem to change a definition, but cannot, as definitions are immutable."""
+"""Detects statements that have no effect because definitions are immutable."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _CONSTRUCTORS = frozenset({*DEFINITIONS, "Expect", "is_in"})
 
 
 def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
-    """Warnings for discarded results, and for changes to an argument after its last use."""
+    """Yields warnings for discarded results and for arguments mutated after their last use."""
     for node in ast.walk(tree):
         match node:
             case ast.Expr(ast.Call(ast.Attribute(attr=name), keywords=[])) if name in _MODIFIERS:
@@ -30,7 +30,7 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
 
 
 def _late_changes(tree: ast.Module) -> dict[str, int]:
-    """The variables that are passed to a definition, changed and never read again, with a line."""
+    """Finds mutations made after a definition copied a variable. Maps each name to its line."""
     copied: set[str] = set()
     changes: dict[str, int] = {}
     for statement in tree.body:
