@@ -1,1 +1,1 @@
-"""Resources as data: their kinds, specs, statuses and names, and the database that holds them."""
+"""The resource catalog: resource kinds, specs, statuses, names and storage."""

@@ -1,4 +1,4 @@
-"""Rejects durations and timestamps that a spec gives as bare numbers in the wrong unit."""
+"""Detects unitless durations and timestamps in specs, which are read as microseconds."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ def _bare_number_warning(number: int, readable: str) -> str:
 def check_bare_numbers(path: str, spec: Any, readable: Any) -> None:
     """Raises BadInput for a number such as ``every: 300``, which would be read as microseconds.
 
-    ``readable`` is the same spec with durations and times as text, which shows where they are.
+    ``readable`` is a copy of the spec with durations and timestamps formatted as strings. It is
+    used to identify the fields to check.
     """
     if isinstance(spec, Mapping) and isinstance(readable, Mapping):
         for name, value in spec.items():

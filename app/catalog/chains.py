@@ -14,7 +14,7 @@ from tondo.serving.inputs.policy import ServingPolicy
 
 
 def chains_in(resources: Iterable[Resource]) -> Mapping[str, Resource]:
-    """The chains by their public names."""
+    """Returns the Chain resources, keyed by the model name that clients request."""
     chains = (each for each in resources if each.kind == "Chain")
     return {each.spec["model"] or each.name: each for each in chains}
 
@@ -42,13 +42,13 @@ def check_chains(resources: Collection[Resource]) -> None:
     """Raises DefinitionError if a chain's name is taken or its models cannot be combined."""
     deployed = served_models(resources)
     families = {each.name: each for each in resources if each.kind == "ModelFamily"}
-    taken = families | deployed
+    name_owners = families | deployed
     for chain in (each for each in resources if each.kind == "Chain"):
         name = chain.spec["model"] or chain.name
-        if name in taken:
-            message = f"{chain.address}: {name} is already the name of {taken[name].address}"
-            raise DefinitionError(message, "Give the chain another name, or set its model.")
-        taken = {**taken, name: chain}
+        if name in name_owners:
+            message = f"{chain.address}: {name} is already the name of {name_owners[name].address}"
+            raise DefinitionError(message, "Rename the chain, or set its model field.")
+        name_owners = {**name_owners, name: chain}
         for part in chain.spec["parts"]:
             if part["model"] not in deployed:
                 message = f"{chain.address}: no deployment serves its part {part['model']!r}"
@@ -63,5 +63,5 @@ def is_part_of(other: Resource, resource: Resource) -> bool:
     """Whether ``other`` is a chain that includes the model served by ``resource``."""
     if (other.kind, resource.kind) != ("Chain", "Deployment"):
         return False
-    served = DeploymentSpec.model_validate(resource.spec).served_as
-    return served in [part["model"] for part in other.spec["parts"]]
+    model_name = DeploymentSpec.model_validate(resource.spec).served_as
+    return model_name in [part["model"] for part in other.spec["parts"]]

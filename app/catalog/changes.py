@@ -1,4 +1,4 @@
-"""The changes that can be made to the catalog, and their names in a plan."""
+"""Catalog write operations and the action names used in plans."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ CREATE, MEANING, TEXT, UNCHANGED, DELETE = "create", "meaning", "text", "unchang
 
 @dataclass(frozen=True, slots=True)
 class Put:
-    """Write a resource if its version is still ``expect``; 0 means that it does not exist yet."""
+    """A conditional write that succeeds only if the stored version equals ``expect``.
+
+    Use ``expect=0`` to create a resource.
+    """
 
     resource: Resource
     expect: int
@@ -19,7 +22,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Remove a resource if its version is still ``expect``."""
+    """A conditional delete that succeeds only if the stored version equals ``expect``."""
 
     kind: str
     name: str

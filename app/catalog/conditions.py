@@ -18,11 +18,11 @@ from tondo.app.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 
 Facts = Mapping[str, Any]
-"""Values by name. A ``defaultdict`` accepts any name; other mappings reject unknown names."""
+"""The variables available to a condition. Unknown names are errors, except in a defaultdict."""
 Choices = Mapping[str, Collection[str]]
-"""The values that a name can have, if they are known."""
+"""The allowed values of each variable that has a fixed set of values."""
 MAX_CONDITION_LENGTH = 500
-"""Maximum length of a condition in characters, which also bounds its depth and its numbers."""
+"""Maximum condition length in characters. This also limits nesting depth and literal size."""
 _COMPARISONS: Mapping[type[ast.cmpop], Callable[[Any, Any], bool]] = {
     ast.Eq: operator.eq,
     ast.NotEq: operator.ne,
@@ -42,14 +42,14 @@ _NUMBER, _TEXT, _BOOLEAN, _GROUP = "a number", "a string", "true or false", "a g
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """Whether a condition holds, and the ``values`` by name that decided it."""
+    """The result of a condition and the values of the variables that it references."""
 
     holds: bool
     values: Mapping[str, Any]
 
     @property
     def text(self) -> str:
-        """The values, formatted for display."""
+        """The variable names and values, formatted for display."""
         return ", ".join(f"{name} is {_format_value(value)}" for name, value in self.values.items())
 
 
@@ -57,13 +57,13 @@ def evaluate(condition: str, facts: Facts, choices: Choices = MappingProxyType({
     """Evaluates a condition. Raises BadInput if it is invalid."""
     evaluator = _Evaluator(facts, choices)
     try:
-        holds = evaluator.truth(ast.parse(condition.strip(), mode="eval").body)
+        result = evaluator.truth(ast.parse(condition.strip(), mode="eval").body)
     except (SyntaxError, ValueError) as error:
         reason = getattr(error, "msg", error)
         raise BadInput(f"{condition!r} is not a condition: {reason}", _EXAMPLE) from None
     except (MemoryError, RecursionError):
         raise BadInput("the condition is nested too deeply", _EXAMPLE) from None
-    return Outcome(holds is True, evaluator.values)
+    return Outcome(result is True, evaluator.values)
 
 
 def check(condition: str, examples: Facts, choices: Choices) -> None:
@@ -76,7 +76,7 @@ def check(condition: str, examples: Facts, choices: Choices) -> None:
 
 
 _COMPARISON_HINT = (
-    "Use < <= > >= == != between values, or in before a list: family in ['a.b', 'a.c']."
+    "Compare values with < <= > >= == !=, or test list membership: family in ['a.b', 'a.c']."
 )
 _EXAMPLE = "For example: metrics.auc > 0.7 and metrics.auc > champion.metrics.auc."
 
@@ -106,24 +106,24 @@ class _Evaluator:
             case ast.BoolOp(op=op, values=parts):
                 return _combine([self.truth(part) for part in parts], isinstance(op, ast.Or))
             case ast.UnaryOp(op=ast.Not(), operand=part):
-                holds = self.truth(part)
-                return None if holds is None else not holds
+                is_true = self.truth(part)
+                return None if is_true is None else not is_true
             case ast.UnaryOp(op=ast.USub(), operand=part):
                 number = self._require_type(_NUMBER, part, self._value(part))
                 return None if number is None else -number
             case ast.BinOp(left=left, op=op, right=right) if type(op) in _ARITHMETIC:
-                pair = [
+                numbers = [
                     self._require_type(_NUMBER, part, self._value(part)) for part in (left, right)
                 ]
-                return None if None in pair else _apply_arithmetic(op, *pair)
+                return None if None in numbers else _apply_arithmetic(op, *numbers)
             case ast.Compare(left=left, ops=ops, comparators=others):
-                sides = zip([left, *others], ops, others, strict=False)
-                return _combine([self._evaluate_comparison(*each) for each in sides], False)
+                comparisons = zip([left, *others], ops, others, strict=False)
+                return _combine([self._evaluate_comparison(*each) for each in comparisons], False)
         allowed = "Use names, numbers, strings, and, or, not, in, < <= > >= == != and + - * /."
         raise BadInput(f"{ast.unparse(node)!r} is not allowed in a condition", allowed)
 
     def _resolve_name(self, node: ast.expr) -> Any:
-        """The value of a name such as ``champion.metrics.auc`` or ``labels["my-label"]``."""
+        """Looks up a variable such as ``champion.metrics.auc`` and records its value."""
         value = self._lookup(node)
         if not isinstance(value, Mapping):
             self.values[ast.unparse(node)] = value
@@ -142,8 +142,10 @@ class _Evaluator:
     def _evaluate_comparison(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
         left_value = self._scalar(left)
         if isinstance(op, ast.In | ast.NotIn) and isinstance(right, ast.List | ast.Tuple):
-            others = [self._right_operand(left, left_value, each) for each in right.elts]
-            is_in = _combine([_compare(operator.eq, left_value, other) for other in others], True)
+            members = [self._right_operand(left, left_value, each) for each in right.elts]
+            is_in = _combine(
+                [_compare(operator.eq, left_value, member) for member in members], True
+            )
             return is_in if is_in is None else is_in == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
             raise BadInput(f"{ast.unparse(right)!r} cannot be compared this way", _COMPARISON_HINT)
@@ -168,7 +170,7 @@ class _Evaluator:
         value = self._value(node)
         if isinstance(value, Mapping):
             message = f"{ast.unparse(node)!r} is a group, which cannot be compared"
-            raise BadInput(message, f"Compare its values. {_EXAMPLE}")
+            raise BadInput(message, f"Compare one of its fields instead. {_EXAMPLE}")
         return value
 
     def _require_type(self, kind: str, node: ast.expr, value: Any) -> Any:
@@ -190,11 +192,11 @@ def _compare(compare: Callable[[Any, Any], bool], left: Any, right: Any) -> bool
     return None if left is None or right is None else compare(left, right)
 
 
-def _combine(parts: list[bool | None], is_or: bool) -> bool | None:
+def _combine(operands: list[bool | None], is_or: bool) -> bool | None:
     """Combines operands with ``or`` or ``and``, using three-valued logic."""
-    if is_or in parts:
+    if is_or in operands:
         return is_or
-    return None if None in parts else not is_or
+    return None if None in operands else not is_or
 
 
 def _member(parent: Any, name: str, path: str) -> Any:

@@ -26,15 +26,15 @@ def check_cron(cron: str) -> None:
     """Raises BadInput if ``cron`` is not a five-field cron expression or never fires."""
     try:
         if len(cron.split()) != _FIELDS:
-            raise CronSimError(f"It has {len(cron.split())} fields, not {_FIELDS}")
+            raise CronSimError(f"expected {_FIELDS} fields, got {len(cron.split())}")
         next(CronSim(cron, _EPOCH))
     except CronSimError as error:
         raise BadInput(f"{cron!r} is not a cron expression: {error}", _EXAMPLE) from None
     except StopIteration:
-        raise BadInput(f"{cron!r} names a date that does not exist", _EXAMPLE) from None
+        raise BadInput(f"{cron!r} specifies a date that does not exist", _EXAMPLE) from None
 
 
-_EXAMPLE = "Write minute, hour, day, month and weekday: 0 3 * * MON for Mondays at 3:00."
+_EXAMPLE = "Specify minute, hour, day, month and weekday, e.g. 0 3 * * MON for Mondays at 3:00."
 
 
 def check_zone(zone: str) -> None:
@@ -47,26 +47,29 @@ def check_zone(zone: str) -> None:
         ) from None
 
 
-def times_after(cron: str, zone: str, moment: int) -> Iterator[int]:
-    """Yields the scheduled times after ``moment``, in order (UTC µs)."""
-    start = (_EPOCH + timedelta(microseconds=moment)).astimezone(ZoneInfo(zone))
-    for following in CronSim(cron, start):
-        at = (following - _EPOCH) // _MICROSECOND
+def times_after(cron: str, zone: str, after: int) -> Iterator[int]:
+    """Yields the scheduled times after ``after``, in order (UTC µs)."""
+    start = (_EPOCH + timedelta(microseconds=after)).astimezone(ZoneInfo(zone))
+    for occurrence in CronSim(cron, start):
+        timestamp = (occurrence - _EPOCH) // _MICROSECOND
         # During a repeated hour, CronSim starts with times from its first occurrence.
-        if at > moment:
-            yield at
+        if timestamp > after:
+            yield timestamp
 
 
 def times_between(cron: str, zone: str, start: int, end: int) -> list[int]:
-    """Returns the scheduled times from ``start`` (inclusive) to ``end`` (exclusive), in UTC µs."""
+    """Returns the scheduled times in [start, end), in UTC µs."""
     return list(takewhile(lambda at: at < end, times_after(cron, zone, start - 1)))
 
 
-def latest_time(cron: str, zone: str, first: int, now: int) -> int:
-    """Returns the last scheduled time up to ``now``, given the scheduled ``first`` (UTC µs)."""
-    span = DAY
-    while span < now - first:
-        if times := times_between(cron, zone, now - span, now + 1):
+def latest_time(cron: str, zone: str, earliest: int, now: int) -> int:
+    """Returns the most recent scheduled time at or before ``now`` (UTC µs).
+
+    ``earliest`` is a known scheduled time that serves as the lower bound of the search.
+    """
+    lookback = DAY
+    while lookback < now - earliest:
+        if times := times_between(cron, zone, now - lookback, now + 1):
             return times[-1]
-        span *= 8
-    return [first, *times_between(cron, zone, first, now + 1)][-1]
+        lookback *= 8
+    return [earliest, *times_between(cron, zone, earliest, now + 1)][-1]

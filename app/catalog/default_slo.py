@@ -1,4 +1,4 @@
-"""Chooses the default availability SLO without raising it for existing tier 1 projects."""
+"""Fills in the default availability SLO. Existing tier 1 projects retain the old default."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def with_default_slo(desired: Resource, applied: Resource | None) -> Resource:
         return desired
     spec = ProjectSpec.model_validate(desired.spec).model_dump(mode="json")
     if applied is not None:
-        before = ProjectSpec.model_validate(applied.spec)
-        if before.tier == spec["tier"] and before.slo.availability == Slo().availability:
-            spec["slo"]["availability"] = before.slo.availability
+        previous = ProjectSpec.model_validate(applied.spec)
+        if previous.tier == spec["tier"] and previous.slo.availability == Slo().availability:
+            spec["slo"]["availability"] = previous.slo.availability
     return replace(desired, spec=spec)

@@ -23,12 +23,12 @@ Part = TypeVar("Part", Entity, Source, FeatureView, RequestView)
 
 
 def sort_definitions(resources: Iterable[Resource]) -> list[Resource]:
-    """The resources that are feature definitions, dependencies first."""
+    """Returns the feature definition resources in dependency order."""
     return sorted((r for r in resources if r.kind in DEFINITIONS), key=_dependency_order)
 
 
 def _dependency_order(resource: Resource) -> tuple[bool, int]:
-    """Sort key that puts joined sources and their readers after the views they join."""
+    """Returns a sort key that orders joined sources and their consumers after the joined views."""
     order = {"Entity": 0, "Source": 1, "FeatureView": 2, "RequestView": 3, "FeatureService": 4}
     definition, rank = resource.definition, order[resource.kind]
     source = definition.source if isinstance(definition, FeatureView) else definition
@@ -36,7 +36,7 @@ def _dependency_order(resource: Resource) -> tuple[bool, int]:
 
 
 def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
-    """The feature definitions among resources, dependencies first."""
+    """Extracts the feature definitions from ``resources``, in dependency order."""
     return [d for resource in sort_definitions(resources) if (d := resource.definition) is not None]
 
 
@@ -49,13 +49,13 @@ def library_of(resources: Iterable[Resource], replaced: Iterable[Resource] = ())
 
 
 def views_in(resources: Iterable[Resource]) -> list[FeatureView]:
-    """The feature views among resources, in their order."""
+    """Extracts the feature views from ``resources``, preserving order."""
     definitions = (r.definition for r in resources if r.kind == "FeatureView")
     return [view for view in definitions if isinstance(view, FeatureView)]
 
 
 def members_of(service: FeatureService) -> set[str]:
-    """The names of the views that a service reads."""
+    """Returns the names of the views in a feature service."""
     names = set()
     for member in service.views:
         if isinstance(member, str):
@@ -88,11 +88,11 @@ def with_current_parts(changed: Resource, others: Iterable[Resource]) -> list[Re
 def _with_parts(definition: Definition, current: Mapping[str, Definition]) -> Definition:
     def refresh(part: Part) -> Part:
         address = f"{type(part).__name__}/{part.name}"
-        present = current.get(address)
-        if not isinstance(present, type(part)):
-            message = f"{definition.name} needs {address}, which no longer exists"
+        latest = current.get(address)
+        if not isinstance(latest, type(part)):
+            message = f"{definition.name} depends on {address}, which no longer exists"
             raise Conflict(message, f"Restore it first: tondo undo {address}")
-        return present
+        return latest
 
     def refresh_member(member: ServiceMember) -> ServiceMember:
         if isinstance(member, ViewRole):

@@ -1,4 +1,4 @@
-"""Finds the resources that depend on another one."""
+"""Resolves dependencies between resources."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ def dependencies_of(resource: Resource) -> set[str]:
     if isinstance(definition, FeatureService):
         return _views(members_of(definition))
     if isinstance(definition, RequestView):
-        reads = (name for feature in definition.features.values() for name in feature.names())
-        others = (read[1:] for read in reads if read.startswith("@") and ":" in read)
-        return _views(other.partition(":")[0].partition("@")[0] for other in others)
+        inputs = (name for feature in definition.features.values() for name in feature.names())
+        view_refs = (ref[1:] for ref in inputs if ref.startswith("@") and ":" in ref)
+        return _views(view_ref.partition(":")[0].partition("@")[0] for view_ref in view_refs)
     reference = referenced_resource(resource)
     return set() if reference is None or is_pattern(reference[1]) else {"/".join(reference)}
 
@@ -70,9 +70,12 @@ REFERENCE_FIELDS = {
     "Rule": ("Monitor", "given"),
     "Schedule": ("ModelFamily", "family"),
 }
-"""Maps each kind to the kind it usually refers to and the spec field with that reference."""
+"""Maps each resource kind to its default (referenced kind, spec field) pair."""
 
 
 def _views(names: Iterable[str]) -> set[str]:
-    """Both kinds of view share one namespace, so at most one of the two addresses exists."""
+    """Returns the FeatureView and RequestView address for each name.
+
+    The two kinds share a namespace, so at most one address per name exists.
+    """
     return {f"{kind}/{name}" for name in names for kind in ("FeatureView", "RequestView")}

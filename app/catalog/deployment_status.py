@@ -20,7 +20,7 @@ _OUTAGE = "nothing answers: "
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """A model version's number and the digest of its package or package part."""
+    """Identifies a model version by its number and its package (or package part) digest."""
 
     version: int
     digest: str
@@ -32,7 +32,7 @@ class ValidationVerdict:
 
     Attributes:
         refused: The reason for rejection; empty if the version passed.
-        hint: The next step. If set after a pass, some features are not online yet.
+        hint: The suggested fix. A hint on a passing verdict means some features are not online yet.
         again: Whether validation may be retried.
         answers: The output kind, if the model outputs several numbers.
         unfamiliar: The inputs that differ from the training data.
@@ -49,7 +49,7 @@ class ValidationVerdict:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaModelReport:
-    """One replica's report on one model.
+    """A model's serving status as reported by one replica.
 
     ``evidence`` holds per-version observations while several versions are serving. ``generation``
     identifies the serving state in use. ``transient`` is true if ``reason`` is a timeout or an
@@ -84,13 +84,13 @@ class RolloutProgress:
         serving: The last version that reached Steady.
         previous: The steady version before ``serving``.
         since: When the phase started (UTC µs).
-        apart: The state of the model's dedicated replicas, if it has or needs any.
+        apart: The status of the model's dedicated replicas, if any.
         stage: The rollout stage while both versions are served; otherwise negative.
         began: When the stage started (UTC µs).
         paused: Whether the stage is paused.
         counts: Each version's request counts in the latest stage.
-        retries: How often the target was retried after a transient failure.
-        outage: Why no replica is responding although there is a version to serve, in any phase.
+        retries: The number of retries after transient failures.
+        outage: The cause of the current outage, if any. An outage can occur in any phase.
     """
 
     phase: str = PENDING
@@ -118,17 +118,17 @@ class RolloutProgress:
 
     @property
     def display_phase(self) -> str:
-        """The phase to display, which is Paused during a pause."""
+        """The phase shown to users: Paused if the rollout is paused, otherwise ``phase``."""
         return PAUSED if self.paused else self.phase
 
     @property
     def beside(self) -> Candidate | None:
-        """The version that the replicas should serve beside the current one."""
+        """The shadow or canary version to serve alongside the primary version, if any."""
         return self.target if self.stage >= 0 else None
 
     @property
     def pushed(self) -> Candidate | None:
-        """The version that the replicas should serve as the current one."""
+        """The primary version that replicas should serve, if any."""
         if self.target is not None and self._may_serve_target:
             return self.target
         return self.serving
@@ -163,8 +163,8 @@ def enter_phase(
     )
 
 
-def status_of(progress: RolloutProgress, now: int, before: Status) -> Status:
-    """The status to show, with the conditions Ready and Serving."""
+def status_of(progress: RolloutProgress, now: int, previous: Status) -> Status:
+    """Converts rollout progress to a status with Ready and Serving conditions."""
     phase = progress.display_phase
     conditions = [
         Condition(
@@ -183,11 +183,11 @@ def status_of(progress: RolloutProgress, now: int, before: Status) -> Status:
                 "Apart", progress.apart == DEDICATED_REPLICAS_READY, "Replicas", progress.apart
             )
         )
-    dated = [condition.since(before, now) for condition in conditions]
-    old = before.condition("Serving")
-    if progress.outage and old is not None and not old.status:
-        dated[1] = replace(dated[1], at=old.at)  # an outage lasts across phases
-    return Status(progress.generation, phase, tuple(dated), _detail(progress))
+    timestamped = [condition.since(previous, now) for condition in conditions]
+    old_serving = previous.condition("Serving")
+    if progress.outage and old_serving is not None and not old_serving.status:
+        timestamped[1] = replace(timestamped[1], at=old_serving.at)  # an outage lasts across phases
+    return Status(progress.generation, phase, tuple(timestamped), _detail(progress))
 
 
 def _serving_message(progress: RolloutProgress) -> str:
@@ -224,7 +224,7 @@ def _detail(progress: RolloutProgress) -> dict[str, Any]:
 
 
 def progress_of(status: Status) -> RolloutProgress:
-    """The progress stored in a status."""
+    """Restores the rollout progress from a deployment's status."""
     if not status.detail:
         return RolloutProgress()
     ready, serving = status.condition("Ready"), status.condition("Serving")

@@ -27,12 +27,12 @@ _DURATIONS = frozenset({"hop", "keep", "lag", "lateness", "max_staleness", "ttl"
 _DERIVED = frozenset({"name", "keys", "types", "joined"})
 """Fields omitted from diffs, because they repeat the resource name or derive from other fields."""
 _WIDTH = 92
-"""A longer line, indented, would not fit on a page of 100 columns."""
+"""Maximum width of a diff line, so that it fits in 100 columns when indented."""
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A changed field. None means that the field is missing or empty on that side."""
+    """A changed field. ``old`` or ``new`` is None if that value is missing or empty."""
 
     field: str
     old: Any
@@ -98,12 +98,12 @@ def _fields_of(resource: Resource | None) -> dict[str, Any]:
 
 
 def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
-    for part in fields(definition):
-        value = getattr(definition, part.name)
-        if part.name in _DURATIONS and value is not None:
-            yield part.name, duration(value)
-        elif part.name not in _DERIVED:
-            yield from _flatten(part.name, value)
+    for field in fields(definition):
+        value = getattr(definition, field.name)
+        if field.name in _DURATIONS and value is not None:
+            yield field.name, duration(value)
+        elif field.name not in _DERIVED:
+            yield from _flatten(field.name, value)
 
 
 def _flatten(path: str, value: Any) -> Iterator[tuple[str, Any]]:

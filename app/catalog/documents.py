@@ -1,4 +1,4 @@
-"""Resources as JSON documents, for output and for the database."""
+"""Serializes resources to JSON documents for display and storage."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.app.times import format_time as iso_time
 
 
 def document_of(stored: StoredResource) -> ResourceDocument:
-    """A stored resource as ``tondo get -o json`` shows it."""
+    """Converts a stored resource to the document printed by ``tondo get -o json``."""
     resource = stored.resource
     return {
         "apiVersion": API_VERSION,
@@ -39,12 +39,12 @@ def document_of(stored: StoredResource) -> ResourceDocument:
 
 
 def _status(status: Status) -> ResourceStatus:
-    shared: ResourceStatus = {
+    common_fields: ResourceStatus = {
         "observedGeneration": status.observed_generation,
         "phase": status.phase,
         "conditions": [_condition(condition) for condition in status.conditions],
     }
-    return cast(ResourceStatus, {**shared, **status.detail})  # each kind has its own details
+    return cast(ResourceStatus, {**common_fields, **status.detail})  # each kind has its own details
 
 
 def _condition(condition: Condition) -> ResourceCondition:
@@ -65,7 +65,7 @@ def resource_data(resource: Resource) -> dict[str, Any]:
 
 
 def resource_from(data: Mapping[str, Any]) -> Resource:
-    """The inverse of ``resource_data``."""
+    """Deserializes a resource from the output of ``resource_data``."""
     return Resource(**data)
 
 
@@ -80,7 +80,7 @@ def status_data(status: Status) -> dict[str, Any]:
 
 
 def status_from(data: Mapping[str, Any]) -> Status:
-    """The inverse of ``status_data``."""
+    """Deserializes a status from the output of ``status_data``."""
     conditions = tuple(Condition(**condition) for condition in data["conditions"])
     return Status(data["observed_generation"], data["phase"], conditions, data["detail"])
 

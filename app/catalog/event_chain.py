@@ -15,11 +15,11 @@ from tondo.training.gallery.audit import AuditEntry, next_entry, verify_chain
 from tondo.training.gallery.database import Connection
 
 FORMAT = 2
-"""The version of the catalog's format; since version 2 its events are chained."""
+"""The catalog format version. Version 2 introduced hash-chained events."""
 CONTENT = "content"
 """The event data key that holds the digest of the written resource."""
 SEAL = "seal"
-"""The action of the event that seals an audit log written by an earlier release."""
+"""The event action that marks the migration of a legacy audit log to the hash chain."""
 _ROWS = (
     "SELECT position, at, kind, name, action, actor, generation, data, previous, hash FROM events"
 )
@@ -48,7 +48,7 @@ def append(
     generation: int,
     data: Mapping[str, Any],
 ) -> None:
-    """Adds an event, chained to the one before."""
+    """Appends an event and links it to the previous event's hash."""
     row = db.execute(f"{_ROWS} ORDER BY position DESC LIMIT 1").fetchone()
     entry = next_entry(
         _entry(row) if row else None,
@@ -64,7 +64,7 @@ def append(
 
 
 def upgrade(db: Connection, now: int) -> None:
-    """Chains the events that an earlier release wrote, inside the caller's transaction.
+    """Adds legacy events to the hash chain, within the caller's transaction.
 
     A final seal event records the current digest of every resource.
     """
@@ -73,14 +73,19 @@ def upgrade(db: Connection, now: int) -> None:
     if not _is_chained(db):
         db.execute("ALTER TABLE events ADD COLUMN previous TEXT")
         db.execute("ALTER TABLE events ADD COLUMN hash TEXT")
-        last = None
+        chained_entry = None
         for row in db.execute(f"{_ROWS} ORDER BY position").fetchall():
-            e = _entry(row)
-            last = next_entry(
-                last, at=e.at, actor=e.actor, action=e.action, subject=e.subject, data=e.data
+            entry = _entry(row)
+            chained_entry = next_entry(
+                chained_entry,
+                at=entry.at,
+                actor=entry.actor,
+                action=entry.action,
+                subject=entry.subject,
+                data=entry.data,
             )
             query = "UPDATE events SET previous = $1, hash = $2 WHERE position = $3"
-            db.execute(query, (last.previous, last.hash, e.position))
+            db.execute(query, (chained_entry.previous, chained_entry.hash, entry.position))
         data = {"resources": _digests(db)}
         append(db, "Catalog", "events", at=now, action=SEAL, actor="", generation=0, data=data)
     db.set_format_version(FORMAT)
@@ -105,7 +110,7 @@ def verify(db: Connection) -> ChainVerification:
     return ChainVerification(count, seal[0] or 0)
 
 
-_RESTORE_HINT = "Compare it with a backup."
+_RESTORE_HINT = "Compare the catalog with a backup."
 
 
 def digest(resource: bytes) -> str:
@@ -114,7 +119,7 @@ def digest(resource: bytes) -> str:
 
 
 def _recorded_digests(db: Connection) -> dict[str, str]:
-    """Address → the digest of each resource according to the events."""
+    """Replays the events and returns each resource's expected digest, keyed by address."""
     digests: dict[str, str] = {}
     query = "SELECT kind || '/' || name, action, data FROM events"
     changes = f"{query} WHERE action IN ('create', 'update', 'delete', '{SEAL}') ORDER BY position"
@@ -140,10 +145,10 @@ def _is_chained(db: Connection) -> bool:
 
 
 def _entry(row: tuple[Any, ...]) -> AuditEntry:
-    position, at, kind, name, action, actor, generation, data, previous, seal = row
+    position, at, kind, name, action, actor, generation, data, previous, entry_hash = row
     try:
         content = orjson.loads(data)
     except orjson.JSONDecodeError:
         content = None  # fails the hash check
-    sealed = {"generation": generation, "data": content}
-    return AuditEntry(position, at, actor, action, f"{kind}/{name}", sealed, previous, seal)
+    payload = {"generation": generation, "data": content}
+    return AuditEntry(position, at, actor, action, f"{kind}/{name}", payload, previous, entry_hash)

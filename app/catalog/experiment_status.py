@@ -1,4 +1,4 @@
-"""The status of an experiment, as the catalog stores it."""
+"""Converts between an experiment's state and its catalog status."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ExperimentState:
     """An experiment's state, stored between control loop steps. Times are UTC µs.
 
     Attributes:
-        versions: The versions that the arms have used since the start, or that were rejected.
+        versions: The arms' model versions, as resolved when the experiment started or was rejected.
         place: The offset of the experiment's units in its layer, between 0 and 1.
         adapted: Each change to the arms' traffic fractions, with the time it took effect.
         assigned: A fingerprint of the settings that assign units to versions.
@@ -43,12 +43,12 @@ class ExperimentState:
 
 def mark_stopped(state: ExperimentState, reason: str, now: int) -> ExperimentState:
     """Marks the experiment as stopped, so that the current version serves all traffic."""
-    ended = state.ended if state.phase == STOPPED else now
-    return replace(state, phase=STOPPED, ended=ended, message=reason, hint="")
+    end_time = state.ended if state.phase == STOPPED else now
+    return replace(state, phase=STOPPED, ended=end_time, message=reason, hint="")
 
 
 def has_stopped(stored: StoredResource) -> bool:
-    """Whether this is an experiment that has ended."""
+    """Returns whether ``stored`` is a stopped experiment."""
     return stored.resource.kind == "Experiment" and stored.status.phase == STOPPED
 
 
@@ -58,10 +58,10 @@ def current_experiment_state(stored: StoredResource) -> ExperimentState:
         ExperimentSpec.model_validate(stored.resource.spec),
         stored_experiment_state(stored.status),
     )
-    assigned = fingerprint_of(spec.model_dump(mode="json", include=_ASSIGNMENT_FIELDS))
-    if state.assigned and state.assigned != assigned:
+    fingerprint = fingerprint_of(spec.model_dump(mode="json", include=_ASSIGNMENT_FIELDS))
+    if state.assigned and state.assigned != fingerprint:
         state = ExperimentState()
-    return replace(state, generation=stored.generation, assigned=assigned)
+    return replace(state, generation=stored.generation, assigned=fingerprint)
 
 
 _ASSIGNMENT_FIELDS = {"model", "arms", "by", "layer", "shadow", "start"}

@@ -1,4 +1,4 @@
-"""Formats a feature definition on one line, in the syntax that users write."""
+"""Formats feature definitions in Python-like syntax for display."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tondo.features.language.expressions import (
 
 
 def format_feature(feature: Aggregation | Expr) -> str:
-    """A feature's definition as one line of text."""
+    """Formats a feature definition as a single line."""
     if isinstance(feature, Expr):
         return _expression(feature)
     arguments = [] if feature.of is None else [_expression(feature.of)]

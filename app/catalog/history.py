@@ -1,4 +1,4 @@
-"""The history of a resource: who changed which fields, and the specs that it had."""
+"""Reconstructs a resource's change history and earlier generations from catalog events."""
 
 from __future__ import annotations
 
@@ -28,13 +28,15 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
     stored, history = catalog.find(kind, name), []
     after = None if stored is None else stored.resource
     for event in reversed(catalog.events(kind, name)):
-        shared: ResourceEvent = {
+        common_fields: ResourceEvent = {
             "at": format_time(event.at),
             "action": event.action,
             "actor": event.actor,
             "generation": event.generation,
         }
-        data = cast(ResourceEvent, {**shared, **event.data})  # each action stores its own keys
+        data = cast(
+            ResourceEvent, {**common_fields, **event.data}
+        )  # each action stores its own keys
         if event.action == UPDATE and event.was is not None and after is not None:
             data["fields"] = [each.data() for each in differences(event.was, after)]
         if event.action in CHANGES:
@@ -59,20 +61,20 @@ def earlier_generation(
     if number not in generations:
         label = "earlier generation" if generation is None else f"generation {number}"
         raise NotFound(
-            f"{kind}/{name} has no {label}", f"It has generations 1 to {max(generations)}."
+            f"{kind}/{name} has no {label}", f"Valid generations are 1 to {max(generations)}."
         )
     previous = generations[number]
     if previous is None:
-        others = ", ".join(str(n) for n, resource in generations.items() if resource is not None)
+        available = ", ".join(str(n) for n, resource in generations.items() if resource is not None)
         raise NotFound(
             f"generation {number} of {kind}/{name} was not retained: it was replaced by a release "
             "that retained only feature definitions",
-            f"Available generations: {others or 'none'}.",
+            f"Available generations: {available or 'none'}.",
         )
     if current is None:
         return number, previous
     restored = replace(current.resource, spec=previous.spec)
-    if kind in DEFINITIONS:  # which have their own owner and description
+    if kind in DEFINITIONS:  # a definition's spec includes its owner and description
         restored = replace(restored, owner=previous.owner, description=previous.description)
     return number, restored
 
@@ -80,7 +82,7 @@ def earlier_generation(
 def _generations(
     events: Sequence[Event], current: StoredResource | None
 ) -> dict[int, Resource | None]:
-    """Returns each generation since the resource was last created; None if not retained."""
+    """Maps generation numbers to resources since the last create event; None if not retained."""
     generations: dict[int, Resource | None] = {}
     latest = 0
     for event in events:

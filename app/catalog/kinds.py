@@ -25,7 +25,7 @@ KINDS = (
 
 
 def kind_of(text: str) -> str:
-    """Parses a resource kind in any case, singular or plural, with or without dashes."""
+    """Returns the canonical kind name, ignoring case, plural endings and separators."""
     name = text.translate({ord(char): None for char in "-_ "}).lower()
     for kind in KINDS:
         lower = kind.lower()
@@ -35,5 +35,5 @@ def kind_of(text: str) -> str:
 
 
 def unknown_kind(kind: str, prefix: str = "") -> BadInput:
-    """The error for a kind that does not exist."""
+    """Builds the error for an unknown resource kind, with spelling suggestions."""
     return BadInput(f"{prefix}unknown kind {kind!r}", did_you_mean(kind, KINDS, "kinds"))

@@ -1,4 +1,4 @@
-"""Finds the model versions that resources and requests refer to."""
+"""Resolves model references to versions in the model registry."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from tondo.training.gallery import Gallery, ModelVersion
 
 
 def find_version(gallery: Gallery, text: str) -> ModelVersion:
-    """The version that ``FAMILY[:VERSION|@ALIAS]`` names; by default the champion or the newest.
+    """Resolves a ``FAMILY[:VERSION|@ALIAS]`` reference to a model version.
 
-    Raises BadInput for another form, NotFound for an unknown version.
+    A bare family name resolves to the champion, or to the latest version if there is no champion.
+    Raises BadInput for a malformed reference and NotFound for an unknown version.
     """
     family, reference = registry.read_reference(text)
     if reference is None:
@@ -26,5 +27,5 @@ def check_family(gallery: Gallery, family: str) -> None:
 
 
 def main_metrics(version: ModelVersion) -> dict[str, float | None]:
-    """The metrics on all test rows, by name."""
+    """Returns a version's overall test set metrics, keyed by metric name."""
     return {m.name: m.value for m in version.metrics if m.split == "test" and not m.segment}

@@ -1,7 +1,7 @@
 """Resolves project-scoped names to the globally unique names stored in the catalog.
 
 A name that no other project uses is stored as written. Otherwise it is stored as ``project.name``,
-while the project's own files still say ``name``. ``project/name`` is never ambiguous.
+while the project's own files still use ``name``. ``project/name`` is never ambiguous.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ _REFERENCES: Mapping[str, Mapping[str, str]] = {
     "Rule": {"given": "Monitor"},
     "Schedule": {"family": "ModelFamily", "view": VIEW},
 }
-"""For each kind, the spec fields that hold references and the namespace of each."""
+"""Maps each kind to its reference fields and the namespace that each field refers to."""
 
 
 class Names:
@@ -97,7 +97,7 @@ class Names:
         return stored or self._allocator.allocate(project, space, name)
 
     def chain_name(self, project: str, name: str) -> str:
-        """The stored public name of a chain, which also names its prediction log."""
+        """Returns a chain's stored model name, which is also used for its prediction log."""
         stored = self.existing(project, MODEL, name)
         chains = (each for each in self._resources if each.kind == "Chain")
         if stored is not None and any((MODEL, stored) in names_of(each) for each in chains):
@@ -126,28 +126,28 @@ class Names:
         name, colon, feature = ref.partition(":")
         if colon:
             return f"{self.meant(VIEW, name, project)}:{feature}"
-        short, spaces = name.partition("/")[2] or name, ("FeatureService", VIEW, "Source")
-        space = next((each for each in spaces if (each, short) in self._stored), "")
+        local_name, spaces = name.partition("/")[2] or name, ("FeatureService", VIEW, "Source")
+        space = next((each for each in spaces if (each, local_name) in self._stored), "")
         return self.meant(space, name, project) if space else ref
 
-    def meant(self, space: str, text: str, project: str = "") -> str:
+    def meant(self, space: str, ref: str, project: str = "") -> str:
         """Resolves ``name`` or ``project/name`` to its stored name, relative to ``project``.
 
-        A view may be pinned to a version: ``view@fingerprint``.
-        An unknown name is returned unchanged. Raises BadInput if only other projects use it and
-        there are several, and NotFound if the project before the slash does not use it.
+        Views may be pinned as ``view@fingerprint``. An unknown unqualified name is returned
+        unchanged. Raises BadInput if the name is ambiguous and NotFound if ``project/name`` does
+        not exist.
         """
         if project == STORED:
-            return text
-        if space == VIEW and "@" in text:
-            view, _, fingerprint = text.partition("@")
+            return ref
+        if space == VIEW and "@" in ref:
+            view, _, fingerprint = ref.partition("@")
             return f"{self.meant(space, view, project)}@{fingerprint}"
-        owner, slash, name = text.partition("/")
-        by_project = self._stored.get((space, name if slash else text), {})
+        owner, slash, name = ref.partition("/")
+        by_project = self._stored.get((space, name if slash else ref), {})
         if slash and owner not in by_project:
             if not self.visibility.has_role(Role.VIEWER, owner):
-                hint = "Check the name, and that you have access to its project."
-                raise NotFound(f'"{text}" not found', hint)
+                hint = "Check the name and make sure that you have access to the project."
+                raise NotFound(f'"{ref}" not found', hint)
             names = [
                 short
                 for (namespace, short), projects in self._stored.items()
@@ -157,9 +157,9 @@ class Names:
         if slash or project in by_project:
             return by_project[owner if slash else project]
         if len(by_project) > 1:
-            options = " and ".join(f"{home}/{text}" for home in sorted(by_project))
-            raise BadInput(f"{text!r} could be {options}", "Use one of these names.")
-        return next(iter(by_project.values()), text)
+            options = " and ".join(f"{home}/{ref}" for home in sorted(by_project))
+            raise BadInput(f"{ref!r} could be {options}", "Use one of these names.")
+        return next(iter(by_project.values()), ref)
 
 
 def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
@@ -177,11 +177,11 @@ def with_own_names(
     caller: Identity | None = None,
     former: Iterable[Resource] = (),
 ) -> list[Resource]:
-    """Returns the resources with globally unique stored names; see ``Names``.
+    """Rewrites the resources' project-scoped names to globally unique stored names.
 
-    A project that was renamed in its folder keeps the names that it had. Raises BadInput for a
-    reference that several projects could mean, and NotFound for an unknown ``project/name`` or for
-    a reference that is hidden from the caller.
+    Renaming a project in place preserves its stored names. Raises BadInput for an ambiguous
+    reference, and NotFound for an unknown ``project/name`` or a resource that the caller cannot
+    access.
     """
     stored = list(current)
     project_by_origin = {
@@ -189,31 +189,35 @@ def with_own_names(
         for resource in stored
         if resource.kind == "Project" and resource.origin
     }
-    moved = {
+    renamed_projects = {
         project_by_origin[resource.origin]: resource.name
         for resource in resources
         if resource.kind == "Project"
         and project_by_origin.get(resource.origin, resource.name) != resource.name
     }
     existing = (
-        replace(resource, project=moved.get(resource.project, resource.project))
+        replace(resource, project=renamed_projects.get(resource.project, resource.project))
         for resource in stored
     )
     names = Names(existing, caller, former)
-    together = {(resource.project, *name) for resource in resources for name in names_of(resource)}
-    accepted: set[tuple[str, str]] = set()
+    applied_names = {
+        (resource.project, *name) for resource in resources for name in names_of(resource)
+    }
+    allowed_refs: set[tuple[str, str]] = set()
     if not names.visibility.is_complete:
-        accepted = {
+        allowed_refs = {
             (resource.project, name) for resource in stored for name in _referenced_names(resource)
         }
-        accepted |= {
+        allowed_refs |= {
             (resource.project, role) for resource in resources for role in _roles_in(resource)
         }
     tables: dict[tuple[str, str], str] = {}
     renamed = {}
-    # Sources come first, because experiments name their tables.
+    # Sources come first, because experiments reference source tables.
     for index, resource in sorted(enumerate(resources), key=lambda pair: pair[1].kind != "Source"):
-        renamed[index] = _ResourceRenamer(resource, names, together, accepted, tables).rename()
+        renamed[index] = _ResourceRenamer(
+            resource, names, applied_names, allowed_refs, tables
+        ).rename()
         if resource.kind == "Source":
             declared_table, stored_table = (
                 source.spec["definition"]["table"] for source in (resource, renamed[index])
@@ -223,21 +227,21 @@ def with_own_names(
 
 
 def _referenced_names(resource: Resource) -> Iterator[str]:
-    """The names that the spec of a resource refers to."""
+    """Yields the names referenced by a resource's spec."""
     yield from (resource.spec.get(field, "") for field in _REFERENCES.get(resource.kind, ()))
     yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
     yield from _roles_in(resource)
 
 
 def _roles_in(resource: Resource) -> Iterator[str]:
-    """The roles of views in a service, which request views read as if they were views."""
+    """Yields a feature service's view roles, which request views can reference like views."""
     service = resource.definition if resource.kind == "FeatureService" else None
     if isinstance(service, FeatureService):
         yield from (member.role for member in service.views if isinstance(member, ViewRole))
 
 
 def _split_version(reference: str) -> tuple[str, str]:
-    """The family of a model reference, and its ``@alias`` or ``:version``."""
+    """Splits a model reference into the family and its ``@alias`` or ``:version`` suffix."""
     family = reference.partition("@")[0].partition(":")[0]
     return family, reference.removeprefix(family)
 
@@ -246,9 +250,10 @@ def _split_version(reference: str) -> tuple[str, str]:
 class _ResourceRenamer:
     """Replaces the project-scoped names in a resource with stored names.
 
-    ``together`` holds the (project, namespace, name) of everything in the same apply. ``accepted``
-    holds the references that need not resolve. ``tables`` maps (project, table) to the stored table
-    name for the sources being applied.
+    Attributes:
+        together: The (project, namespace, name) of each resource in the same apply.
+        accepted: References that are allowed to remain unresolved.
+        tables: Maps (project, table) to the stored table name for the sources being applied.
     """
 
     resource: Resource
@@ -259,11 +264,11 @@ class _ResourceRenamer:
 
     @property
     def project(self) -> str:
-        """The project of the resource."""
+        """The project that owns the resource."""
         return self.resource.project
 
     def rename(self) -> Resource:
-        """The resource with stored names."""
+        """Returns a copy of the resource with all names replaced by stored names."""
         resource = self.resource
         if resource.kind in GLOBAL_KINDS:
             return resource
@@ -284,22 +289,22 @@ class _ResourceRenamer:
             return stored
         return name if self.names.is_visible(space, name) else self._stored_name(space, name)
 
-    def _resolve(self, space: str, text: str) -> str:
+    def _resolve(self, space: str, ref: str) -> str:
         """Resolves a reference to its stored name.
 
         A caller who cannot see all projects gets the same error for a hidden name as for an unused
         one. Accepting an unused name would tie the resource to the next project that uses it.
         """
-        if (self.project, space, text) in self.together:
-            return self._stored_name(space, text)
-        stored = self.names.meant(space, text, self.project)
+        if (self.project, space, ref) in self.together:
+            return self._stored_name(space, ref)
+        stored = self.names.meant(space, ref, self.project)
         if self.names.visibility.is_complete or self.names.is_visible(space, stored):
             return stored
-        if (self.project, text) in self.accepted:
+        if (self.project, ref) in self.accepted:
             return stored
-        if prefix_of(text) == prefix_for(self.project):
-            return self._stored_name(space, text)
-        raise self._unknown(space, text)
+        if prefix_of(ref) == prefix_for(self.project):
+            return self._stored_name(space, ref)
+        raise self._unknown(space, ref)
 
     def _unknown(self, space: str, name: str) -> NotFound:
         return NotFound(
@@ -331,12 +336,12 @@ class _ResourceRenamer:
         return spec
 
     def _public_name(self, model: str, family: str) -> str:
-        """The ``model`` of a deployment. It stays empty if the name of the family is available."""
+        """Returns a deployment's ``model`` field, or "" if it can default to the family name."""
         stored = self._stored_name(MODEL, model or family)
         return stored if model or stored != family else ""
 
     def _experiment(self, spec: Mapping[str, Any], stored_name: str) -> dict[str, Any]:
-        """The fields of an experiment that name its layer and its tables."""
+        """Returns an experiment's ``layer`` and ``metrics`` fields with names resolved."""
         fields: dict[str, Any] = {}
         layer = spec.get("layer") or stored_name
         if (stored := self._shared_name(LAYER, layer)) != layer:
@@ -389,13 +394,13 @@ class _ResourceRenamer:
         return self._feature(definition)
 
     def _definition_name(self, space: str, name: str) -> str:
-        """The stored name of a definition, which may be contained in another one."""
+        """Returns the stored name of a top-level or nested definition."""
         stored = self._stored_name(space, name)
         if self.names.existing(self.project, space, name):
             return stored
         is_limited = not self.names.visibility.is_complete
         if is_limited and (self.project, space, name) not in self.together:
-            # It would hold a name without being a resource, and so clash with later projects.
+            # A nested definition with no resource could collide with names applied later.
             raise self._unknown(space, name)
         if (prefix_of(name) and stored != name) or (is_limited and "/" in name):
             raise DefinitionError(
@@ -405,7 +410,7 @@ class _ResourceRenamer:
         return stored
 
     def _source(self, source: Source) -> Source:
-        """Renames a source. If its name is taken, it also gets its own table and stream."""
+        """Renames a source. On a name collision, also allocates a separate table and stream."""
         if source.joins:
             source = replace(source, joins=[self._definition(join) for join in source.joins])
         name = self._definition_name("Source", source.name)
@@ -416,8 +421,8 @@ class _ResourceRenamer:
             return source
         return replace(source, name=name, table=table, stream=stream)
 
-    def _feature(self, text: str) -> str:
+    def _feature(self, ref: str) -> str:
         """Resolves the view in ``view:feature`` or ``view@fingerprint:feature``."""
-        view, colon, feature = text.partition(":")
+        view, colon, feature = ref.partition(":")
         name, at, fingerprint = view.partition("@")
         return f"{self._resolve(VIEW, name)}{at}{fingerprint}{colon}{feature}"

@@ -13,9 +13,9 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.visibility import Visibility
 
 LAYER, MODEL, STREAM, TABLE, VIEW = "layer", "model", "stream", "table", "view"
-"""Namespaces besides the kinds of resources. ``MODEL`` has the public names in URLs."""
+"""Namespaces that are not resource kinds. ``MODEL`` contains the model names used in URLs."""
 GLOBAL_KINDS = ("Project", "Quota", "Run")
-"""Kinds whose names do not belong to a project."""
+"""Resource kinds whose names are global rather than project-scoped."""
 _PREDICTION_LOG = "prediction log"
 _VIEWS = ("FeatureView", "RequestView")
 _KINDS = {
@@ -26,21 +26,21 @@ _KINDS = {
     LAYER: ("Experiment",),
 }
 _Claim = tuple[str, str]
-"""A namespace, and a name in it."""
+"""A (namespace, name) pair."""
 
 
-def kinds_of(space: str) -> Sequence[str]:
-    """The kinds of resources that have names in a namespace."""
-    return _KINDS.get(space, (space,))
+def kinds_of(namespace: str) -> Sequence[str]:
+    """Returns the resource kinds that define names in a namespace."""
+    return _KINDS.get(namespace, (namespace,))
 
 
 def space_of(kind: str) -> str:
-    """The namespace of a kind's own names. Both kinds of view share one."""
+    """Returns a resource kind's namespace. FeatureView and RequestView share a namespace."""
     return VIEW if kind in _VIEWS else kind
 
 
 def names_of(resource: Resource) -> Iterator[_Claim]:
-    """Every name that a resource defines, with its namespace."""
+    """Yields a (namespace, name) pair for each name that a resource defines."""
     if resource.kind in GLOBAL_KINDS:
         return
     yield space_of(resource.kind), resource.name
@@ -58,12 +58,12 @@ def names_of(resource: Resource) -> Iterator[_Claim]:
 
 @cache
 def prefix_for(project: str) -> str:
-    """A project's name in a form that is valid in the names of tables and columns."""
+    """Sanitizes a project name for use as a prefix in table and column names."""
     return re.sub(r"\W", "_", project)
 
 
 def prefix_of(name: str) -> str:
-    """The prefix of a name such as ``bob.buying`` or ``lake.bob.orders``, or "" without one."""
+    """Returns the project prefix (``bob`` in ``bob.buying`` or ``lake.bob.orders``), or ""."""
     if name.startswith("lake."):
         return name.removeprefix("lake.").rpartition(".")[0].rpartition(".")[2]
     prefix, *rest = re.split("[./]", name, maxsplit=1)
@@ -71,7 +71,7 @@ def prefix_of(name: str) -> str:
 
 
 def full_name(project: str, name: str) -> str:
-    """``name`` with the prefix of a project, unless it has that prefix already."""
+    """Adds the project prefix to ``name`` unless it is already present."""
     prefix = prefix_for(project)
     return name if prefix_of(name) == prefix else _add_prefix(prefix, name)
 
@@ -82,7 +82,7 @@ def without_prefix(project: str, name: str) -> str:
 
 
 def candidates(project: str, name: str) -> Iterator[str]:
-    """Yields an endless sequence of possible stored names for ``name``, best first."""
+    """Yields candidate stored names for ``name`` indefinitely, in order of preference."""
     yield from (name, full_name(project, name))
     # Another project took the prefixed name before this one existed, or has the same prefix.
     yield from (_add_prefix(f"{prefix_for(project)}__{n}", name) for n in count(2))
@@ -94,11 +94,11 @@ def _add_prefix(prefix: str, name: str) -> str:
 
 
 class NameAllocator:
-    """Chooses the stored names of new resources.
+    """Allocates globally unique stored names for new resources.
 
-    A name is taken if another project uses it. Unless the caller is a developer of that project,
-    it is also taken if it has that project's prefix, or if that project used it last: its tables,
-    streams, model versions and clients outlive a deleted resource.
+    A name is unavailable while another project uses it. Names that start with another project's
+    prefix, or that were last used by another project, are reserved for that project's developers.
+    This is because tables, streams, model versions and clients outlive a deleted resource.
     """
 
     def __init__(
@@ -115,7 +115,7 @@ class NameAllocator:
         self._last_holder = {claim: each.project for each in former for claim in _claims_of(each)}
 
     def allocate(self, project: str, space: str, name: str, kind: str = "") -> str:
-        """``name`` if it is free, and otherwise that name with the project's prefix."""
+        """Returns ``name`` if it is available, otherwise a project-prefixed variant."""
         if not project:
             return name
         names = candidates(project, name)
@@ -134,17 +134,17 @@ class NameAllocator:
 
 
 def _claims_of(resource: Resource) -> Iterator[_Claim]:
-    for space, name in names_of(resource):
-        yield from _claims(space, name, resource.kind)
+    for namespace, name in names_of(resource):
+        yield from _claims(namespace, name, resource.kind)
 
 
-def _claims(space: str, name: str, kind: str) -> Iterator[_Claim]:
-    """A name, and the names that the platform derives from it."""
-    yield space, name
-    if space == MODEL:
+def _claims(namespace: str, name: str, kind: str) -> Iterator[_Claim]:
+    """Yields the (namespace, name) pairs to reserve for a name, including derived names."""
+    yield namespace, name
+    if namespace == MODEL:
         yield MODEL, name.partition("@")[0]  # replicas serve an arm as model@arm
-    if space == "Deployment":
+    if namespace == "Deployment":
         yield "Monitor", f"{name}.served"  # its default monitor
-    if space == "ModelFamily" or (space, kind) == (MODEL, "Chain"):
+    if namespace == "ModelFamily" or (namespace, kind) == (MODEL, "Chain"):
         # The names a.b, a_b and a_b_v01234567 would share the tables of one log.
         yield _PREDICTION_LOG, re.sub(r"_v[0-9a-f]{8}$", "", re.sub(r"\W", "_", name))

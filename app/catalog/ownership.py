@@ -1,4 +1,4 @@
-"""Finds the project that a name belongs to, now or at an earlier time.
+"""Looks up the current or historical owning project of a name.
 
 A *subject* is the address of a resource (``Deployment/fraud``), or a name that clients use:
 ``models/NAME``, ``features/NAME``, ``sources/NAME`` or ``streams/NAME``.
@@ -15,12 +15,12 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog, Event
 
 SERVED_KINDS = ("Chain", "Deployment", "FeatureService", "Source")
-"""The kinds of resources that clients call by name."""
+"""Resource kinds that clients address by name in API requests."""
 _CHANGES = ("create", "update", "delete")
 
 
 def served_subjects(resource: Resource) -> Iterator[str]:
-    """The names under which clients reach a resource."""
+    """Yields a resource's client-facing names, such as ``models/fraud``."""
     if resource.kind == "Deployment":
         yield f"models/{resource.spec.get('model') or resource.spec['family']}"
     elif resource.kind == "Chain":
@@ -39,8 +39,10 @@ def projects_by_subject(resources: Iterable[Resource]) -> dict[str, str]:
     for resource in resources:
         for subject in served_subjects(resource):
             projects[subject].add(resource.project)
-    sole = {subject: owners.pop() for subject, owners in projects.items() if len(owners) == 1}
-    return {subject: project for subject, project in sole.items() if project}
+    sole_owners = {
+        subject: owners.pop() for subject, owners in projects.items() if len(owners) == 1
+    }
+    return {subject: project for subject, project in sole_owners.items() if project}
 
 
 class _Period(NamedTuple):
@@ -54,8 +56,8 @@ class _Period(NamedTuple):
 class OwnershipHistory:
     """Tracks which project owned each subject at any time after ``since`` (UTC µs).
 
-    A name that one project gives up can be taken by another, which must not inherit the log lines
-    and audit entries of the first.
+    A released name can be reused by another project. The new owner must not gain access to the
+    previous owner's logs and audit entries.
     """
 
     def __init__(self, catalog: Catalog, since: int = 0) -> None:
@@ -80,7 +82,7 @@ class OwnershipHistory:
 def _periods(
     resource: Resource | None, changes: Sequence[Event]
 ) -> Iterator[tuple[Resource, _Period]]:
-    """Each generation of a resource with its period, from the current one backwards."""
+    """Yields each revision of a resource with its validity period, newest first."""
     end = inf
     for event in reversed(changes):
         if resource is not None and event.action != "delete":
@@ -92,5 +94,5 @@ def _periods(
         yield resource, _Period(0, end, _project(resource, resource.project))
 
 
-def _project(resource: Resource, recorded: str) -> str:
-    return resource.name if resource.kind == "Project" else recorded
+def _project(resource: Resource, recorded_project: str) -> str:
+    return resource.name if resource.kind == "Project" else recorded_project

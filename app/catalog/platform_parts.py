@@ -8,7 +8,7 @@ MAINTENANCE, SNAPSHOTS = "Platform/maintenance", "Platform/snapshots"
 SERVICES = "Platform/services"
 """Alert subjects for platform components, which are not catalog resources."""
 CHECKS = "Platform/checks"
-"""The resource name in alerts about the control loop's checks."""
+"""The subject of alerts about the control loop's checks."""
 PARTS = (
     ONLINE_STORE,
     PREDICTORS,

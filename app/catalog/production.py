@@ -10,9 +10,10 @@ from tondo.training.gallery import Gallery, ModelVersion
 
 
 def production_version(catalog: Catalog, gallery: Gallery, family: str) -> ModelVersion:
-    """Returns the champion, or the version serving instead during a rollout or after a rollback.
+    """Returns the version of a model family that is in production.
 
-    Raises NotFound if there is no champion.
+    This is normally the champion. During a rollout or after a rollback, it is the version that is
+    actually serving. Raises NotFound if the family has no champion.
     """
     champion = gallery.get(family, CHAMPION)
     for stored in catalog.list("Deployment"):
@@ -32,6 +33,6 @@ def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion)
 
 
 def was_champion(gallery: Gallery, version: ModelVersion) -> bool:
-    """Whether a version is or was champion."""
-    moves = gallery.history(version.family)
-    return any((m.alias, m.to) == (CHAMPION, version.version) for m in moves)
+    """Returns whether a version has ever been the champion."""
+    alias_changes = gallery.history(version.family)
+    return any((m.alias, m.to) == (CHAMPION, version.version) for m in alias_changes)

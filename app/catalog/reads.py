@@ -18,7 +18,7 @@ def sources_in(resource: Resource) -> list[Source]:
 
 
 def tables_read(resource: Resource) -> set[str]:
-    """The lake tables that a resource reads."""
+    """Returns the names of the lake tables that a resource reads."""
     tables = {source.table for source in sources_in(resource) if source.at is None}
     metrics = resource.spec.get("metrics", ()) if resource.kind == "Experiment" else ()
     return tables | {metric["table"] for metric in metrics if metric.get("table")}

@@ -1,4 +1,4 @@
-"""Resources: the desired state as data, from YAML or Python."""
+"""The resource data model, and parsing of resources from YAML, JSON and Python definitions."""
 
 from __future__ import annotations
 
@@ -41,14 +41,15 @@ _METADATA = frozenset({"name", "owner", "description", "labels", "project"})
 _PLATFORM_METADATA = frozenset(
     {"createdAt", "fingerprint", "generation", "origin", "resourceVersion", "updatedAt"}
 )
-"""The metadata that the platform adds."""
+"""Read-only metadata fields set by the platform."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """One desired resource: kind, name, spec and metadata.
+    """A resource's desired state: its kind, name, spec and metadata.
 
-    A definition's spec is ``{"definition": data}``. ``origin`` is the file it was read from.
+    For feature definitions, ``spec`` is ``{"definition": data}``. ``origin`` is the path of the
+    source file.
     """
 
     kind: str
@@ -67,7 +68,7 @@ class Resource:
 
     @property
     def definition(self) -> Definition | None:
-        """The feature definition, for kinds that have one."""
+        """The parsed feature definition, or None for other resource kinds."""
         data = self.spec.get("definition")
         return None if data is None else _parse_definition(_DefinitionData(repr(data), data))
 
@@ -106,9 +107,9 @@ def is_same_except_origin(resource: Resource, other: Resource) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """One condition of a resource, with messages for its owner and for the operator.
+    """A status condition, with separate messages for the resource owner and the operator.
 
-    ``at`` is when it last changed, UTC µs.
+    ``at`` is the last transition time (UTC µs).
     """
 
     type: str
@@ -120,15 +121,15 @@ class Condition:
     at: int = 0
 
     def __post_init__(self) -> None:
-        # Here rather than in the catalog, so that a stored status equals the one that was written.
+        # Redact here rather than in the catalog, so that a status round-trips unchanged.
         object.__setattr__(self, "message", without_row_values(self.message))
         object.__setattr__(self, "operator_message", without_row_values(self.operator_message))
 
-    def since(self, before: Status, now: int) -> Condition:
+    def since(self, previous: Status, now: int) -> Condition:
         """Returns the condition with its transition time, reusing the old time if unchanged."""
-        old = before.condition(self.type)
-        same = old is not None and (old.status, old.reason) == (self.status, self.reason)
-        return replace(self, at=old.at if same and old is not None else now)
+        old = previous.condition(self.type)
+        is_unchanged = old is not None and (old.status, old.reason) == (self.status, self.reason)
+        return replace(self, at=old.at if is_unchanged and old is not None else now)
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,11 +142,11 @@ class Status:
     detail: Mapping[str, Any] = field(default_factory=dict)
 
     def condition(self, type: str) -> Condition | None:
-        """The condition of that type, if there is one."""
+        """Returns the condition with the given type, or None."""
         return next((c for c in self.conditions if c.type == type), None)
 
     def with_conditions(self, now: int, *conditions: Condition) -> tuple[Condition, ...]:
-        """Returns the conditions with ``conditions`` merged in by type, dated ``now`` (UTC µs)."""
+        """Returns all conditions, adding or replacing ``conditions`` with timestamp ``now``."""
         existing = {condition.type: condition for condition in self.conditions}
         new = {condition.type: replace(condition, at=now) for condition in conditions}
         return tuple((existing | new).values())
@@ -168,7 +169,7 @@ class StoredResource:
 
 @dataclass(frozen=True, slots=True)
 class _DefinitionData:
-    """The data of a definition as a cache key."""
+    """A hashable wrapper around a serialized definition, used as a cache key."""
 
     text: str
     data: Any = field(compare=False)
@@ -176,7 +177,7 @@ class _DefinitionData:
 
 @lru_cache(maxsize=1_024)
 def _parse_definition(key: _DefinitionData) -> Definition:
-    """Parses a definition. Cached, because parsing validates every feature and plans repeat it."""
+    """Parses a definition. Cached because validation is slow and planning repeats it often."""
     definition: Definition = from_data(key.data)
     return definition
 
@@ -207,20 +208,20 @@ def make(kind: str, name: str, spec: Mapping[str, Any], **metadata: Any) -> Reso
     return Resource(kind, name, valid_spec, **metadata)
 
 
-def read_yaml(text: str, where: str) -> list[Resource]:
+def read_yaml(text: str, location: str) -> list[Resource]:
     """Parses one resource per YAML document. Raises BadInput with the error's location."""
-    documents = read_documents(text, where)
+    documents = read_documents(text, location)
     for document in documents:
         _check_top_level(document)
     return [_parse_resource(str(document.data.get("kind")), document) for document in documents]
 
 
-def read_document(data: Any, where: str) -> Resource:
+def read_document(data: Any, location: str) -> Resource:
     """Parses a resource from a document in the format of ``tondo get -o json``.
 
     Fields added by the platform are ignored. Raises BadInput with the error's location.
     """
-    document = YamlDocument(where, _strip_platform_fields(data), yaml.ScalarNode("", ""))
+    document = YamlDocument(location, _strip_platform_fields(data), yaml.ScalarNode("", ""))
     _check_top_level(document)
     kind = str(data.get("kind"))
     if kind not in DEFINITIONS:
@@ -228,7 +229,7 @@ def read_document(data: Any, where: str) -> Resource:
     metadata = _metadata(kind, document)
     definition = _definition_from(data.get("spec"))
     if type(definition).__name__ != kind or definition.name != metadata["name"]:
-        message = f"{where}: the spec does not define {kind}/{metadata['name']}"
+        message = f"{location}: the spec does not define {kind}/{metadata['name']}"
         raise BadInput(message, "Use the format that tondo get -o json prints.")
     overrides = {name: metadata[name] for name in ("labels", "project") if metadata.get(name)}
     return replace(resource_from_definition(definition), **overrides)
@@ -266,7 +267,7 @@ def _check_top_level(document: YamlDocument) -> None:
     if unknown:
         raise BadInput(
             f"{document.place(unknown[0])}: unknown top-level field {unknown[0]!r}",
-            "Use apiVersion, kind, metadata and spec; the platform writes the status.",
+            "Use apiVersion, kind, metadata and spec. The status field is read-only.",
         )
 
 
@@ -285,7 +286,7 @@ def _metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
             _check_labels(value, document)
         elif not isinstance(value, str | None):
             raise BadInput(
-                f"{location}: metadata.{key} is {value!r}, not a string", "Put it in quotes."
+                f"{location}: metadata.{key} is {value!r}, not a string", "Quote the value."
             )
     return metadata
 
@@ -313,7 +314,7 @@ def _parse_resource(
         raise BadInput(f"{document.place(*path)}: {error.what}", error.hint) from None
 
 
-_EXAMPLE = "For example, write spec: {tier: 2}."
+_EXAMPLE = "Example: spec: {tier: 2}."
 
 
 def _check_labels(labels: Any, document: YamlDocument) -> None:
@@ -322,19 +323,19 @@ def _check_labels(labels: Any, document: YamlDocument) -> None:
             location = document.place("metadata", "labels", key)
             raise BadInput(
                 f"{location}: metadata.labels must map strings to strings, got {value!r}",
-                'For example, write labels: {team: eta, year: "2013"}.',
+                'Example: labels: {team: eta, year: "2013"}.',
             )
 
 
-def _unsupported_kind_error(kind: str, where: str) -> BadInput:
+def _unsupported_kind_error(kind: str, location: str) -> BadInput:
     if kind in DEFINITIONS:
-        message = f"{where}: {kind} cannot be defined in YAML"
+        message = f"{location}: {kind} cannot be defined in YAML"
         return BadInput(message, "Define it in definitions.py.")
     if kind in KINDS:
         return BadInput(
-            f"{where}: only the platform creates resources of kind {kind}", _YAML_KINDS_HINT
+            f"{location}: only the platform creates resources of kind {kind}", _YAML_KINDS_HINT
         )
-    return unknown_kind(kind, f"{where}: ")
+    return unknown_kind(kind, f"{location}: ")
 
 
 DEFAULT_MONITOR_LABELS = {"made-by": "platform"}

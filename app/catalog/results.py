@@ -1,4 +1,4 @@
-"""Resources, their history and their changes, as the API shows them. Times are RFC 3339 in UTC."""
+"""API response types for resources, events and changes. Timestamps are RFC 3339 in UTC."""
 
 from typing import Any, NotRequired
 
@@ -7,7 +7,7 @@ from typing_extensions import TypedDict
 
 
 class ResourceMetadata(TypedDict):
-    """Identifies a resource; ``origin`` is its file, if that is on the platform's machine."""
+    """A resource's metadata. ``origin`` is its source file, if it was applied locally."""
 
     name: str
     project: str
@@ -23,7 +23,7 @@ class ResourceMetadata(TypedDict):
 
 
 class ResourceCondition(TypedDict):
-    """One aspect of a resource's state, such as ``Ready``."""
+    """A status condition, such as ``Ready``."""
 
     type: str
     status: bool
@@ -44,7 +44,7 @@ class ResourceStatus(TypedDict):
 
 
 class ResourceDocument(TypedDict):
-    """A resource as ``tondo get -o json`` shows it; the keys of ``spec`` depend on its kind."""
+    """A resource in ``tondo get -o json`` format. The ``spec`` fields depend on the kind."""
 
     apiVersion: str
     kind: str
@@ -54,7 +54,7 @@ class ResourceDocument(TypedDict):
 
 
 class FieldDifference(TypedDict):
-    """A field that changes; null means that it is absent or empty."""
+    """A changed field. ``old`` or ``new`` is null if that value is missing or empty."""
 
     field: str
     old: Any
@@ -105,7 +105,7 @@ class ResourceDiff(ResourceAction):
 class ChangeSet(TypedDict):
     """Planned or applied changes, with a count per action.
 
-    A plan has the catalog's ``position``, which ``POST /apply`` takes as ``plannedAt``.
+    Plans include the catalog's ``position``. Pass it to ``POST /apply`` as ``plannedAt``.
     """
 
     changes: list[ResourceChange]

@@ -1,4 +1,4 @@
-"""The phases of a training run, as statuses of its resource."""
+"""Builds and reads the status of Run resources, which track training runs."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ LOST = "its process ended without a result: it was killed, or the platform went 
 
 
 def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) -> Status:
-    """The status of a run in a phase since ``now`` (UTC µs)."""
+    """Builds the status of a run that enters ``phase`` at ``now`` (UTC µs)."""
     is_success = phase in (SUCCEEDED, UNCHANGED)
-    done = Condition("Done", phase not in OPEN, phase, message, at=now)
-    succeeded = Condition("Succeeded", is_success, phase, message, at=now)
-    return Status(1, phase, (done, succeeded), {**detail, "at": now})
+    done_condition = Condition("Done", phase not in OPEN, phase, message, at=now)
+    success_condition = Condition("Succeeded", is_success, phase, message, at=now)
+    return Status(1, phase, (done_condition, success_condition), {**detail, "at": now})
 
 
 def failure_detail(error: BaseException) -> dict[str, Any]:
-    """The status detail of a failed run, which says whether a retry may succeed."""
+    """Returns the status detail for a failed run, flagging transient errors as retryable."""
     return {"transient": True} if is_transient(error) else {}
 
 
@@ -50,23 +50,24 @@ def final_status(run: StoredResource, phase: str, message: str, now: int, **deta
 
 
 def _with_log(status: Status, run: Resource) -> Status:
-    """Adds the command that shows the job's log to a run's operator message."""
-    log = f"its log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
+    """Sets a run's operator message to the ``ray job logs`` command for its job."""
+    log_hint = f"its log: ray job logs {run.spec['job']}" if run.spec["job"] else ""
     conditions = status.conditions
-    marked = (
-        replace(each, operator_message=log) if each.type == "Done" else each for each in conditions
+    updated_conditions = (
+        replace(each, operator_message=log_hint) if each.type == "Done" else each
+        for each in conditions
     )
-    return replace(status, conditions=tuple(marked))
+    return replace(status, conditions=tuple(updated_conditions))
 
 
 def message_of(run: StoredResource) -> str:
     """Returns a run's latest status message."""
-    done = run.status.condition("Done")
-    return done.message if done else ""
+    condition = run.status.condition("Done")
+    return condition.message if condition else ""
 
 
 def is_open(catalog: Catalog, version: ModelVersion) -> bool:
-    """Whether the run that registered a version is unfinished, so its gates are still pending."""
+    """Returns whether a version's training run is still active, meaning its gates are pending."""
     run = catalog.find("Run", version.lineage.run_id)
     return run is not None and run.status.phase in OPEN
 

@@ -1,4 +1,4 @@
-"""The catalog's schema in SQLite and PostgreSQL, and the expressions that differ between them."""
+"""The catalog's DDL and dialect-specific SQL expressions for SQLite and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ CREATE INDEX IF NOT EXISTS by_age ON resources (kind, created);
 """
 
 SCHEMA = DialectSql(sqlite=_SQLITE, postgres=_POSTGRES)
-"""Creates any missing tables and indexes of the catalog."""
+"""Idempotent DDL that creates the catalog's tables and indexes."""
 
 STATUS_PHASE = DialectSql(
     sqlite="json_extract(CAST(status AS TEXT), '$.phase')",
     postgres="convert_from(status, 'UTF8')::json ->> 'phase'",
 )
-"""The phase in ``resources.status``."""
+"""SQL expression that extracts the phase from ``resources.status``."""
 
 RESOURCE_BYTES = DialectSql(sqlite="CAST(resource AS BLOB)", postgres="resource")
 """``resources.resource`` as bytes. In SQLite, a manual edit can leave text in a BLOB column."""

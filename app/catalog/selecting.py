@@ -13,9 +13,9 @@ from tondo.app.catalog.specs import RuleSpec
 
 @dataclass(frozen=True, slots=True)
 class FamilyScope:
-    """The project of a model family or monitor, and the family's labels.
+    """The project and labels used to match a model family or monitor against rules.
 
-    These are the labels of the family's project and of its deployments.
+    A family inherits labels from its project and its deployments.
     """
 
     project: str = ""

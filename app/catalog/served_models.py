@@ -46,7 +46,7 @@ def projects_in(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
 
 
 def falls_back_on(other: Resource, resource: Resource) -> bool:
-    """Whether ``other`` is a deployment that falls back on the model of ``resource``."""
+    """Returns whether deployment ``other`` uses ``resource``'s model as its fallback."""
     if not other.kind == resource.kind == "Deployment" or other.name == resource.name:
         return False
     fallback = DeploymentSpec.model_validate(other.spec).fallback.model
@@ -58,37 +58,40 @@ def deployment_of(
 ) -> tuple[StoredResource, DeploymentSpec]:
     """Returns the deployment that serves a model. Raises NotFound, suggesting similar names."""
     stored = {each.resource.name: each for each in deployments}
-    served = deployed_models(each.resource for each in stored.values())
-    if model not in served:
-        raise NotFound(f"no deployment serves {model!r}", did_you_mean(model, served, "models"))
-    resource, spec = served[model]
+    by_model = deployed_models(each.resource for each in stored.values())
+    if model not in by_model:
+        raise NotFound(f"no deployment serves {model!r}", did_you_mean(model, by_model, "models"))
+    resource, spec = by_model[model]
     return stored[resource.name], spec
 
 
 def deployed_models(resources: Iterable[Resource]) -> dict[str, tuple[Resource, DeploymentSpec]]:
-    """Maps public names to deployments and parsed specs. On a clash, the first by name wins."""
-    served = served_models(resources).items()
-    return {name: (each, DeploymentSpec.model_validate(each.spec)) for name, each in served}
+    """Maps each served model name to its deployment and parsed spec.
+
+    If several deployments serve the same name, the first in alphabetical order wins.
+    """
+    by_model = served_models(resources).items()
+    return {name: (each, DeploymentSpec.model_validate(each.spec)) for name, each in by_model}
 
 
 def served_models(resources: Iterable[Resource]) -> dict[str, Resource]:
-    """Maps public names to deployments without parsing specs, which is slow for thousands."""
-    served: dict[str, Resource] = {}
+    """Maps each served model name to its deployment. Skips spec parsing for speed."""
+    by_model: dict[str, Resource] = {}
     for resource in sorted(resources, key=lambda r: r.name):
         if resource.kind == "Deployment":
-            served.setdefault(resource.spec.get("model") or resource.spec["family"], resource)
-    return served
+            by_model.setdefault(resource.spec.get("model") or resource.spec["family"], resource)
+    return by_model
 
 
 def services_of(resources: Iterable[Resource]) -> dict[str, str]:
-    """The feature service of each model family."""
+    """Maps each model family name to its feature service name."""
     return {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
 
 
 def request_fields(
     services: Mapping[str, str], library: Library, spec: DeploymentSpec
 ) -> dict[str, str]:
-    """The fields and keys that a request for the family needs; {} if they are not known yet."""
+    """Returns a deployment's required request fields and entity keys, or {} if unknown."""
     plan = plan_of(services, library, spec)
     return {} if plan is None else {**plan.request_columns, **plan.key_columns}
 

@@ -1,4 +1,4 @@
-"""The spec of each kind of resource; unknown fields are rejected by name."""
+"""Pydantic models that define and validate the spec of each resource kind."""
 
 from __future__ import annotations
 
@@ -40,10 +40,13 @@ CHAMPION = "champion"
 _VERSION = re.compile(r"[1-9][0-9]{0,17}|[a-z][a-z0-9_-]{0,199}")
 
 
-def _parse_string(read: Callable[[str], int], text: Any) -> Any:
-    """Parses a string; other values pass through. Inlines the hint, which Pydantic would drop."""
+def _parse_string(parse: Callable[[str], int], value: Any) -> Any:
+    """Parses a string and returns other values unchanged.
+
+    Error hints are appended to the message, because Pydantic would otherwise drop them.
+    """
     try:
-        return read(text) if isinstance(text, str) else text
+        return parse(value) if isinstance(value, str) else value
     except BadInput as error:
         raise ValueError(f"{error.what}. {error.hint}") from None
 
@@ -73,13 +76,13 @@ def reference_of(version: int | str) -> int | str:
     return int(text) if text.isdecimal() else text
 
 
-def _readable_serializer(write: Callable[[int], str]) -> PlainSerializer:
-    """Returns a serializer that formats µs for ``readable_spec`` and otherwise emits the number."""
+def _readable_serializer(formatter: Callable[[int], str]) -> PlainSerializer:
+    """Returns a serializer that emits raw µs, or a formatted string for ``readable_spec``."""
 
-    def show(value: int, info: SerializationInfo) -> int | str:
-        return write(value) if info.context == _READABLE_CONTEXT else value
+    def serialize(value: int, info: SerializationInfo) -> int | str:
+        return formatter(value) if info.context == _READABLE_CONTEXT else value
 
-    return PlainSerializer(show)
+    return PlainSerializer(serialize)
 
 
 def _string_validator(check: Callable[[str], object]) -> AfterValidator:
@@ -97,7 +100,7 @@ def _string_validator(check: Callable[[str], object]) -> AfterValidator:
 
 def _at_least_a_day(length: int) -> int:
     if length < DAY:
-        raise Refused(f"{duration(length)} is less than a day", "Write it in days, such as 365d.")
+        raise Refused(f"{duration(length)} is less than a day", "Specify days, such as 365d.")
     return length
 
 
@@ -116,7 +119,7 @@ Share = Annotated[float, Field(ge=0, le=1)]
 
 
 class Spec(BaseModel):
-    """Base class: rejects unknown fields; a field without a value has its default."""
+    """Base class for specs. Unknown fields are rejected, and null fields use their defaults."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -135,7 +138,7 @@ _TIER_1_AVAILABILITY = 0.9999
 class Slo(Spec):
     """A project's service level objectives (SLOs).
 
-    For a new project of tier 1, ``availability`` defaults to 0.9999.
+    For new tier 1 projects, ``availability`` defaults to 0.9999.
     """
 
     availability: Annotated[float, Field(gt=0, le=1)] = 0.999
@@ -196,14 +199,14 @@ class QuotaSpec(Spec):
     @model_validator(mode="after")
     def _limits_something(self) -> QuotaSpec:
         if not self.model_dump(exclude={"given"}, exclude_none=True):
-            raise ValueError("the quota has no limits: set one such as deployments or cpu_hours")
+            raise ValueError("the quota has no limits: add a limit, e.g. deployments or cpu_hours")
         return self
 
 
 class ModelFamilySpec(Spec):
-    """A prediction problem with its model versions; created from ``models/*/model.py``.
+    """A group of model versions for one prediction task, defined in ``models/*/model.py``.
 
-    ``answer`` is the output kind if the model outputs several numbers, and "" otherwise.
+    ``answer`` is the output kind for multi-output models, and "" for scalar models.
     """
 
     service: Name
@@ -213,14 +216,14 @@ class ModelFamilySpec(Spec):
 
 
 class FallbackSpec(Spec):
-    """The fallback for a failing model: another model's public name, then a constant."""
+    """Fallbacks for failed predictions. ``model`` is tried first, then ``constant``."""
 
     model: Annotated[str, Field(max_length=200)] = ""
     constant: Annotated[float, Field(allow_inf_nan=False)] | None = None
 
 
 class AbortSpec(Spec):
-    """Limits on how much worse a new version may perform than the current version.
+    """Abort thresholds for regressions of a new version relative to the current version.
 
     ``errors``, ``degraded`` and ``late`` are the allowed increases in the fraction of such
     requests, so 1 disables a limit. A response is late if it exceeds the project's ``slo.p99_ms``.
@@ -243,7 +246,7 @@ class AbortSpec(Spec):
 
 
 class RolloutSpec(Spec):
-    """The stages in which a new version replaces the current version.
+    """A staged rollout plan: a shadow stage followed by canary steps.
 
     The new version first scores live requests in shadow mode for the ``shadow`` duration. It then
     serves a growing percentage of units (``steps``), advancing at intervals of ``every``. ``by``
@@ -262,7 +265,7 @@ class RolloutSpec(Spec):
     @classmethod
     def _grow(cls, steps: tuple[float, ...]) -> tuple[float, ...]:
         if list(steps) != sorted(set(steps)):
-            raise ValueError("each step must be larger than the one before")
+            raise ValueError("each step must be larger than the previous step")
         return steps
 
 
@@ -339,7 +342,7 @@ class DeploymentSpec(Spec):
 
     @property
     def served_as(self) -> str:
-        """The name in ``/v1/models/{model}``."""
+        """The model name that clients use in ``/v1/models/{model}``."""
         return self.model or self.family
 
 
@@ -369,7 +372,7 @@ ALERT, DRIFT, SCHEDULE = "alert", "drift", "schedule"
 
 
 class RuleSpec(Spec):
-    """An automatic action with its trigger and its rate limit per model family.
+    """An automation rule: a trigger, an action and a rate limit per model family.
 
     ``given`` names a monitor if ``when`` is ``drift``, and a model family otherwise. It can be a
     pattern, which ``labels`` narrows to projects and deployments with those labels. ``only_if`` is
@@ -407,8 +410,8 @@ class RuleSpec(Spec):
         if not isinstance(spec, Mapping):
             return spec
         values = {name: value for name, value in spec.items() if value is not None}
-        is_slow = values.get("when", DRIFT) == DRIFT or values.get("then") == "retrain"
-        return values if is_slow else {"cool_down": 0, "budget": 100, **values}
+        needs_cool_down = values.get("when", DRIFT) == DRIFT or values.get("then") == "retrain"
+        return values if needs_cool_down else {"cool_down": 0, "budget": 100, **values}
 
     @field_validator("only_if")
     @classmethod
@@ -457,9 +460,9 @@ class ScheduleSpec(Spec):
     @model_validator(mode="after")
     def _has_a_reason(self) -> ScheduleSpec:
         if bool(self.family) == bool(self.view):
-            raise ValueError("set either family, to train it, or view, to materialize it")
+            raise ValueError("set either family (to train) or view (to materialize)")
         if self.view and (self.new_data or self.upstream or self.promote or self.settings):
-            raise ValueError("new_data, upstream, promote and settings need a family")
+            raise ValueError("new_data, upstream, promote and settings require family to be set")
         if self.view and not self.cron:
             raise ValueError("the schedule has no trigger: set cron")
         if not (self.cron or self.new_data or self.upstream):
@@ -472,13 +475,13 @@ class ScheduleSpec(Spec):
 LOG_METRICS = ("latency_ms", "degraded")
 """Experiment metrics that come from the prediction log."""
 QUALITY = "quality"
-"""An alias for the first model metric that suits the model's output."""
+"""An alias for the first entry of ``MODEL_METRICS`` that supports the model's output type."""
 MODEL_METRICS = ("logloss", "rmse", "pinball", "ndcg", "brier", "mae", "accuracy")
-"""Model metrics that can be computed from a few rows, unlike AUC, which needs both outcomes."""
+"""Model metrics that can be computed per unit. AUC is excluded as it needs both classes."""
 
 
 class ArmSpec(Spec):
-    """One version in an experiment, and the fraction of units that it serves.
+    """An experiment arm: a model version and the fraction of units assigned to it.
 
     ``version`` defaults to the version that is serving when the experiment starts.
     """
@@ -508,9 +511,9 @@ class MetricSpec(Spec):
     @model_validator(mode="after")
     def _is_complete(self) -> MetricSpec:
         if self.table and self.per_unit != "any" and not self.column:
-            raise ValueError(f"{self.name}: set the column of {self.table} to compare")
+            raise ValueError(f"{self.name}: column is required for table {self.table}")
         if not self.table and (self.column or self.time):
-            raise ValueError(f"{self.name}: set the table that has the column")
+            raise ValueError(f"{self.name}: table is required when column or time is set")
         if not self.table and self.name not in (*LOG_METRICS, QUALITY, *MODEL_METRICS):
             built_in = ", ".join((*LOG_METRICS, QUALITY, *MODEL_METRICS))
             raise ValueError(f"{self.name!r} needs a table; the built-in metrics are {built_in}")
@@ -557,7 +560,7 @@ class ExperimentSpec(Spec):
             if len(set(names)) < len(names):
                 raise ValueError(f"two {noun}s have the same name")
         if not self.shadow and sum(arm.share for arm in self.arms) > 1 + 1e-9:
-            raise ValueError("the shares of the arms add up to more than 1")
+            raise ValueError("the arms' share values add up to more than 1")
         if self.shadow and (len(self.arms) > 2 or any(metric.table for metric in self.metrics)):
             raise ValueError("a shadow experiment needs exactly two arms and no table metrics")
         if self.shadow and self.adapt:
@@ -565,7 +568,7 @@ class ExperimentSpec(Spec):
         slowest = max(self.metrics, key=lambda metric: metric.outcome_delay)
         if self.adapt and self.adapt <= slowest.outcome_delay:
             reason = f"{slowest.name} is only known after {duration(slowest.outcome_delay)}"
-            raise ValueError(f"{reason}, so no unit would count: adapt less often")
+            raise ValueError(f"{reason}, so the adapt interval must be longer than that")
         if self.start is not None and self.stop is not None and self.stop <= self.start:
             raise ValueError("stop must be later than start")
         return self
@@ -579,8 +582,8 @@ def _read_allowed(values: Any) -> Any:
 
 
 def _is_number(value: Unquoted) -> bool:
-    is_code = value.isdecimal()  # which has leading zeros, or it would be an int already
-    return type(value.meaning) in (int, float) and not is_code
+    is_zero_padded = value.isdecimal()  # must have leading zeros, or YAML would have parsed an int
+    return type(value.meaning) in (int, float) and not is_zero_padded
 
 
 Allowed = Annotated[tuple[str | float, ...], BeforeValidator(_read_allowed), Field(min_length=1)]
@@ -613,24 +616,24 @@ class ChainSpec(Spec):
 
     @model_validator(mode="after")
     def _is_in_order(self) -> ChainSpec:
-        earlier = list[str]()
+        earlier_parts = list[str]()
         for part in self.parts:
-            if part.name in earlier:
-                raise ValueError(f"two parts are called {part.name!r}")
+            if part.name in earlier_parts:
+                raise ValueError(f"duplicate part name {part.name!r}")
             for name in part.reads.values():
-                if name not in earlier:
-                    hint = did_you_mean(name, earlier, "earlier parts")
+                if name not in earlier_parts:
+                    hint = did_you_mean(name, earlier_parts, "earlier parts")
                     raise ValueError(
                         f"{part.name} reads {name!r}, which is not an earlier part. {hint}"
                     )
-            earlier.append(part.name)
-        if unknown := [name for name in self.weights if name not in earlier]:
+            earlier_parts.append(part.name)
+        if unknown := [name for name in self.weights if name not in earlier_parts]:
             raise ValueError(f"{unknown[0]!r} has a weight, but is not a part")
         return self
 
 
 class RunSpec(Spec):
-    """One training run, as it was requested."""
+    """The request parameters of a training run."""
 
     model: Name
     settings: Mapping[str, Any] = Field(default_factory=dict)
@@ -678,7 +681,7 @@ def invalid_field_path(error: BadInput) -> tuple[int | str, ...] | None:
 
 
 def _primary_error(error: ValidationError) -> Mapping[str, Any]:
-    """Picks the error to report. Unknown fields come first, as a typo also causes "missing"."""
+    """Picks the error to report, preferring unknown fields because they usually reveal a typo."""
     return min(error.errors(), key=lambda each: each["type"] != "extra_forbidden")
 
 
@@ -694,13 +697,13 @@ def _hint(kind: str, error: Mapping[str, Any]) -> str:
     cause = error.get("ctx", {}).get("error")
     if isinstance(cause, Refused):
         return cause.hint
-    *parents, last = (str(part) for part in error["loc"] or ("spec",))
-    fields, where = SPECS[kind].model_fields, kind
+    *parents, field_name = (str(part) for part in error["loc"] or ("spec",))
+    fields, spec_name = SPECS[kind].model_fields, kind
     for part in parents:
-        inner = fields[part].annotation if part in fields else None
-        for annotation in (inner, *get_args(inner)):  # a tuple has the specs of its items
+        field_type = fields[part].annotation if part in fields else None
+        for annotation in (field_type, *get_args(field_type)):  # also check a tuple's item type
             if isinstance(annotation, type) and issubclass(annotation, Spec):
-                fields, where = annotation.model_fields, f"{kind} {part}"
+                fields, spec_name = annotation.model_fields, f"{kind} {part}"
     if error["type"] == "extra_forbidden":
-        return did_you_mean(last, fields, "fields")
-    return f"Known fields of {where}: {', '.join(sorted(fields))}."
+        return did_you_mean(field_name, fields, "fields")
+    return f"Known fields of {spec_name}: {', '.join(sorted(fields))}."

@@ -1,4 +1,4 @@
-"""The catalog: every resource with its status and history, in one database."""
+"""The database-backed catalog that stores resources, statuses and change history."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _PREVIOUS_KEY, _PREVIOUS_METADATA_KEY = "was", "worded"
 The second key is used if only metadata changed.
 """
 PHASE = "phase"
-"""The action of an event whose data has the phases ``from`` and ``to``."""
+"""The event action for a phase transition. Its data contains ``from`` and ``to``."""
 _LIKE_ESCAPES = str.maketrans({char: f"!{char}" for char in "!%_"})
 """Escapes wildcard characters in a LIKE pattern."""
 _COLUMNS = "kind, name, generation, version, created, updated, resource, status"
@@ -49,10 +49,10 @@ _PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6, $7
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One change in the catalog; ``at`` is in UTC µs.
+    """An entry in the catalog's audit log. ``at`` is its timestamp (UTC µs).
 
-    ``was`` is the resource that was replaced or removed. Releases before 0.2 recorded it only for
-    feature definitions that changed their meaning.
+    ``was`` is the resource before the update or deletion. Releases before 0.2 recorded it only for
+    semantic changes to feature definitions.
     """
 
     position: int
@@ -67,11 +67,11 @@ class Event:
 
 
 class Catalog:
-    """Resources, written by compare-and-set, with the history of every change.
+    """Stores resources and their change history, using compare-and-set writes.
 
-    ``path`` is a SQLite file or a database. Threads may share a catalog, but only one
-    process may write: a second writer gets a Conflict that names the first. ``read_only`` takes no
-    lock.
+    ``path`` is a SQLite file or a ``Database``. The catalog is thread-safe, but only one process
+    may open it for writing. A second writer raises a Conflict that identifies the lock holder. With
+    ``read_only``, no lock is acquired.
     """
 
     def __init__(
@@ -128,7 +128,7 @@ class Catalog:
     def page(
         self, *kinds: str, limit: int, after: str = "", named: str = ""
     ) -> tuple[StoredResource, ...]:
-        """Returns up to ``limit`` resources after the address ``after``, by kind and name.
+        """Returns up to ``limit`` resources sorted by address, starting after ``after``.
 
         ``named`` filters names by a case-insensitive substring.
         """
@@ -141,9 +141,9 @@ class Catalog:
         return self._select(clauses, kind, name, like, limit, *kinds)
 
     def newest(self, kind: str, limit: int, offset: int = 0) -> tuple[StoredResource, ...]:
-        """The resources of a kind that were created last, the newest first."""
-        latest = "WHERE kind = $1 ORDER BY created DESC, name DESC LIMIT $2 OFFSET $3"
-        return self._select(latest, kind, limit, offset)
+        """Returns the most recently created resources of a kind, newest first."""
+        clauses = "WHERE kind = $1 ORDER BY created DESC, name DESC LIMIT $2 OFFSET $3"
+        return self._select(clauses, kind, limit, offset)
 
     def resources(self, *kinds: str) -> tuple[Resource, ...]:
         """Returns resources of the given kinds without statuses, cached until the next change."""
@@ -156,9 +156,9 @@ class Catalog:
             return cached[1]
 
     def creation_times(self, *kinds: str) -> dict[str, int]:
-        """When each resource of these kinds was created (UTC µs), by its address."""
-        marks = placeholders(len(kinds))
-        query = f"SELECT kind, name, created FROM resources WHERE kind IN ({marks})"
+        """Maps the address of each resource of the given kinds to its creation time (UTC µs)."""
+        kind_params = placeholders(len(kinds))
+        query = f"SELECT kind, name, created FROM resources WHERE kind IN ({kind_params})"
         with self._lock():
             rows = self._db.execute(query, kinds).fetchall()
         return {f"{kind}/{name}": created for kind, name, created in rows}
@@ -170,19 +170,19 @@ class Catalog:
             latest = self._db.execute(query, (PHASE,)).fetchone()
             return "{}.{}".format(*latest) if latest else ""
 
-    def list_by_prefix(self, kind: str, start: str) -> tuple[StoredResource, ...]:
-        """Returns the resources of a kind whose names have the prefix ``start``, sorted."""
-        end = start[:-1] + chr(ord(start[-1]) + 1)
+    def list_by_prefix(self, kind: str, prefix: str) -> tuple[StoredResource, ...]:
+        """Returns the resources of a kind whose names have the prefix ``prefix``, sorted."""
+        upper_bound = prefix[:-1] + chr(ord(prefix[-1]) + 1)
         return self._select(
-            "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, start, end
+            "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, prefix, upper_bound
         )
 
     def created_since(self, kind: str, at: int) -> tuple[StoredResource, ...]:
-        """The resources of a kind that were created at this time (UTC µs) or later, by name."""
+        """Returns resources of a kind created at or after ``at`` (UTC µs), sorted by name."""
         return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, at)
 
     def in_phase(self, kind: str, *phases: str) -> tuple[StoredResource, ...]:
-        """The resources of a kind in one of these phases, by name."""
+        """Returns the resources of a kind that are in any of ``phases``, sorted by name."""
         clauses = (
             f"WHERE kind = $1 AND {STATUS_PHASE[self._db.dialect]}"
             f" IN ({placeholders(len(phases), start=2)}) ORDER BY name"
@@ -190,7 +190,7 @@ class Catalog:
         return self._select(clauses, kind, *phases)
 
     def stamps(self) -> dict[str, str]:
-        """Address → a stamp that changes with the resource, but not with its status."""
+        """Maps each resource address to a revision token that ignores status updates."""
         query = "SELECT kind || '/' || name, version || '@' || updated FROM resources"
         with self._lock():
             return dict(self._db.execute(query).fetchall())
@@ -200,17 +200,17 @@ class Catalog:
     ) -> tuple[StoredResource, ...]:
         """Applies changes atomically and returns the written resources.
 
-        Raises Conflict for a resource that was changed in the meantime.
+        Raises Conflict if a resource was modified concurrently.
         """
         audit_data = {"reason": reason} if reason else {}
-        written = []
+        stored_resources = []
         with self.together():
             for change in changes:
                 if isinstance(change, Put):
-                    written.append(self._put(change, actor, audit_data))
+                    stored_resources.append(self._put(change, actor, audit_data))
                 else:
                     self._delete(change, actor, audit_data)
-        return tuple(written)
+        return tuple(stored_resources)
 
     @contextmanager
     def together(self) -> Iterator[None]:
@@ -223,7 +223,7 @@ class Catalog:
     ) -> StoredResource:
         """Writes a status, without changing the resource's version. Raises NotFound.
 
-        With ``expect``, nothing is written if the status has changed in the meantime.
+        If ``expect`` is set and differs from the stored status, the write is skipped.
         """
         with self.together():
             stored = self.get(kind, name)
@@ -233,27 +233,27 @@ class Catalog:
             query = "UPDATE resources SET status = $1 WHERE kind = $2 AND name = $3"
             self._db.execute(query, (orjson.dumps(data), kind, name))
             if stored.status.phase != status.phase:
-                move = {"from": stored.status.phase, "to": status.phase}
+                transition = {"from": stored.status.phase, "to": status.phase}
                 if target := status.detail.get("target"):
-                    move["version"] = target["version"]
-                self._record(kind, name, stored.generation, PHASE, "control", move)
+                    transition["version"] = target["version"]
+                self._record(kind, name, stored.generation, PHASE, "control", transition)
             return replace(stored, status=status)
 
     def order(
         self,
         kind: str,
         name: str,
-        changed: Callable[[Status, int], Status],
+        update_status: Callable[[Status, int], Status],
         actor: str,
         data: Mapping[str, Any],
     ) -> StoredResource:
-        """Updates a status for a user's command and records the command (``data``) as an event.
+        """Applies a user command to a resource's status and records it in the audit log.
 
-        ``changed`` takes the current status and the time (UTC µs) and returns the new status.
+        ``update_status`` takes the current status and the time (UTC µs) and returns the new status.
         """
         with self.together():
             stored = self.get(kind, name)
-            status = changed(stored.status, self._clock.now())
+            status = update_status(stored.status, self._clock.now())
             self._record(kind, name, stored.generation, "order", actor, data)
             return self.set_status(kind, name, status)
 
@@ -266,7 +266,7 @@ class Catalog:
             self._record(kind, name, 0, action, actor, data)
 
     def position(self) -> int:
-        """The position of the latest event; 0 if there is none."""
+        """Returns the position of the latest event, or 0 if the audit log is empty."""
         with self._lock():
             return int(self._db.execute("SELECT max(position) FROM events").fetchone()[0] or 0)
 
@@ -283,10 +283,12 @@ class Catalog:
         Skips events up to and including position ``after``, and events before ``since`` (UTC µs).
         """
         # The index is only faster for one resource: || keeps SQLite from using it for a whole kind.
-        of_kind = "kind || '' =" if name is None else "kind ="
-        filters = {of_kind: kind, "name =": name, "position >": after, "at >=": since}
+        kind_clause = "kind || '' =" if name is None else "kind ="
+        filters = {kind_clause: kind, "name =": name, "position >": after, "at >=": since}
         params = Parameters()
-        predicates = [f"{test} {params.bind(v)}" for test, v in filters.items() if v is not None]
+        predicates = [
+            f"{clause} {params.bind(v)}" for clause, v in filters.items() if v is not None
+        ]
         row_limit = NO_LIMIT if limit is None else limit
         query = (
             "SELECT position, at, kind, name, action, actor, generation, data FROM events"
@@ -396,27 +398,27 @@ class Catalog:
 def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
     """Atomically copies a catalog into an empty database.
 
-    Raises Conflict if the database has other resources.
+    Raises Conflict if the target already contains different resources.
     """
 
     def copy(db: Connection) -> None:
-        copy_store(former, db, "events", ["resources"])
+        copy_store(source_db, db, "events", ["resources"])
         upgrade(db, clock.now())
 
     who = "the copy of a catalog"
-    with Catalog(source, clock, who=who), closing(source.reader(SCHEMA)) as former:
+    with Catalog(source, clock, who=who), closing(source.reader(SCHEMA)) as source_db:
         target.writer(SCHEMA, who, copy).close()
 
 
-def _next_version(before: StoredResource | None, resource: Resource, now: int) -> StoredResource:
-    if before is None:
+def _next_version(previous: StoredResource | None, resource: Resource, now: int) -> StoredResource:
+    if previous is None:
         return StoredResource(resource, generation=1, version=1, created_at=now, updated_at=now)
-    same = before.resource.same_meaning(resource)
+    is_equivalent = previous.resource.same_meaning(resource)
     return replace(
-        before,
+        previous,
         resource=resource,
-        generation=before.generation + (0 if same else 1),
-        version=before.version + 1,
+        generation=previous.generation + (0 if is_equivalent else 1),
+        version=previous.version + 1,
         updated_at=now,
     )
 

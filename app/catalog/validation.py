@@ -1,4 +1,4 @@
-"""Validates data from YAML, whose unquoted values get the type of their field."""
+"""Validates YAML data, coercing unquoted scalars to each field's declared type."""
 
 from __future__ import annotations
 
@@ -24,14 +24,15 @@ class Refused(ValueError):
 def validate_model(model: type[Model], data: Mapping[str, Any]) -> Model:
     """Validates data against a Pydantic model. Raises ValidationError.
 
-    A value such as ``no`` or ``1e3`` is text if its field accepts text, else a boolean or number.
+    Unquoted scalars such as ``no`` or ``1e3`` remain strings in string fields. In other fields they
+    are converted to booleans or numbers.
     """
     try:
         return model.model_validate(data)
     except ValidationError as error:
-        # A refused value had the right type. Converting it would hide why it was refused.
-        rejected = {id(each["input"]) for each in error.errors() if not _is_refused(each)}
-    return model.model_validate(parse_unquoted(dict(data), lambda value: id(value) in rejected))
+        # Values rejected by a custom validator are not coerced, as that would mask the error.
+        invalid_ids = {id(each["input"]) for each in error.errors() if not _is_refused(each)}
+    return model.model_validate(parse_unquoted(dict(data), lambda value: id(value) in invalid_ids))
 
 
 def _is_refused(error: Mapping[str, Any]) -> bool:
@@ -43,16 +44,16 @@ def misread_values(
 ) -> Iterator[tuple[FieldPath, Any, Any]]:
     """Yields (path, raw value, parsed value) for blank values and booleans used as numbers.
 
-    Validation accepts both, as earlier releases did, but the result may not be what was meant.
+    Both are accepted for backward compatibility, but are likely to be mistakes.
     """
-    meaning = raw.meaning if isinstance(raw, Unquoted) else raw
+    scalar = raw.meaning if isinstance(raw, Unquoted) else raw
     if isinstance(raw, Mapping) and isinstance(parsed, Mapping):
         for name, value in raw.items():
             yield from misread_values(value, parsed.get(name), (*path, name))
     elif isinstance(raw, list) and isinstance(parsed, list):
         for index, pair in enumerate(zip(raw, parsed, strict=False)):
             yield from misread_values(*pair, (*path, index))
-    elif raw is None or (isinstance(meaning, bool) and type(parsed) in (int, float)):
+    elif raw is None or (isinstance(scalar, bool) and type(parsed) in (int, float)):
         yield path, raw, parsed
-    elif meaning is False and parsed is None:  # a spec omits some fields that are 0
+    elif scalar is False and parsed is None:  # a spec omits some fields that are 0
         yield path, raw, 0

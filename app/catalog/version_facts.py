@@ -1,4 +1,4 @@
-"""The facts about a model version that rule conditions can refer to."""
+"""Builds the model version variables ("facts") that rule conditions can reference."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ AlertKind = Literal[
     "budget", "data", "drift", "fallback", "late", "rollout", "skew", "spent", "stale", "unserved"
 ]
 CHOICES = {"alert": get_args(AlertKind)}
-"""The allowed values of enumerated facts."""
+"""The allowed values of enum-like condition variables."""
 _IMPLAUSIBLE_AGE_DAYS = 3_600
 FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
 
@@ -25,7 +25,7 @@ FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10
 def facts_of(
     version: ModelVersion, champion: ModelVersion | None, now: int, alert: str = ""
 ) -> Facts:
-    """Returns the facts about a version and the champion at ``now`` (UTC µs).
+    """Returns the condition variables for a version and the champion at ``now`` (UTC µs).
 
     ``alert`` is the kind of alert that triggered the rule, if any.
     """
@@ -40,7 +40,7 @@ def facts_of(
 
 
 def example_facts() -> Facts:
-    """Facts of every kind, to check conditions against."""
+    """Returns placeholder values for all variables, used to type-check conditions."""
     auc = Metric("auc", 0.5)
     version = ModelVersion(
         family="f", digest="", service="", metrics=(auc,), primary_metric="auc", expires_at=0
@@ -64,7 +64,7 @@ def metrics_in(condition: str) -> set[str]:
 
 
 def threshold_warnings(condition: str) -> Iterator[str]:
-    """Warnings about numbers in a valid condition that seem to be in the wrong unit."""
+    """Yields a warning for each threshold in a valid condition that seems to use the wrong unit."""
     for name, threshold in _thresholds(condition):
         if name in FRACTION_METRICS and threshold > 1:
             yield f"{name} is never above 1. For {threshold:g}%, write {threshold / 100:g}."
@@ -73,7 +73,7 @@ def threshold_warnings(condition: str) -> Iterator[str]:
 
 
 def _thresholds(condition: str) -> Iterator[tuple[str, float]]:
-    """The last part of each name that is compared with a number, and that number."""
+    """Yields (field name, threshold) for each comparison of a variable with a constant."""
     for node in ast.walk(ast.parse(condition.strip(), mode="eval")):
         operands = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
         for pair in (*pairwise(operands), *pairwise(reversed(operands))):
@@ -88,7 +88,7 @@ def _thresholds(condition: str) -> Iterator[tuple[str, float]]:
 
 
 def _constant(node: ast.expr) -> float | None:
-    """The value of a number or of a product of numbers."""
+    """Evaluates a numeric literal or a product of literals. Returns None for other nodes."""
     match node:
         case ast.Constant(int() | float() as number):
             return number
@@ -99,21 +99,23 @@ def _constant(node: ast.expr) -> float | None:
 
 
 def _version_facts(version: ModelVersion, now: int) -> Facts:
-    measured = {m.name: m.value for m in version.metrics if (m.split, m.segment) == ("test", "")}
+    test_metrics = {
+        m.name: m.value for m in version.metrics if (m.split, m.segment) == ("test", "")
+    }
     return {
         "age": (now - version.created_at) / DAY,
         "expired": version.expires_at is not None and version.expires_at <= now,
         "family": version.family,
         "framework": version.framework,
         "labels": defaultdict(_unknown, version.labels),
-        "metrics": defaultdict(_unknown, {k: v for k, v in measured.items() if v == v}),
+        "metrics": defaultdict(_unknown, {k: v for k, v in test_metrics.items() if v == v}),
         "owner": version.owner,
         "version": version.version,
     }
 
 
 def _unknown() -> None:
-    """The value of a metric or label that a version does not have."""
+    """Returns None. Used as the default factory for missing metrics and labels."""
 
 
 def _gain(version: ModelVersion, champion: ModelVersion | None) -> float | None:

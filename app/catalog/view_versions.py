@@ -1,8 +1,8 @@
-"""Tracks earlier view versions that are still in use and must stay up to date.
+"""Tracks earlier feature view versions that are still in use and must stay up to date.
 
-A model keeps using the features that it was trained on, even if their definitions change. So the
-current, the previous and the next version of a deployment are readers, and so are the versions of
-an experiment, and every service that pins an earlier version of a view.
+A model uses the view versions that it was trained on, even after their definitions change. A view
+version is in use if it is read by a deployment's current, previous or target model, by a model in
+an experiment, or by a feature service that pins it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Readers = Mapping[str, Sequence[str]]
 
 @dataclass(frozen=True, slots=True)
 class ActiveDefinitions:
-    """The current definitions, and the readers of each view version."""
+    """The current feature definitions and the resources that consume each view version."""
 
     library: Library
     readers: Readers = field(default_factory=dict)
@@ -45,20 +45,20 @@ class ActiveDefinitions:
 
 
 def readers_in(catalog: Catalog, gallery: Gallery) -> Readers:
-    """Returns the readers of each view version, or {} if no view was ever replaced."""
+    """Maps each view version to its consumers. Returns {} if no view was ever replaced."""
     if not catalog.replaced("FeatureView"):
         return {}
     readers: dict[str, set[str]] = {}
     for stored in catalog.list():
         versions = _versions(stored, gallery)
-        trained_on = (each for version in versions for each in version.lineage.features.values())
-        for fingerprint in (*_pinned_fingerprints(stored.resource), *trained_on):
+        fingerprints = (each for version in versions for each in version.lineage.features.values())
+        for fingerprint in (*_pinned_fingerprints(stored.resource), *fingerprints):
             readers.setdefault(fingerprint, set()).add(stored.resource.address)
     return {fingerprint: sorted(readers[fingerprint]) for fingerprint in sorted(readers)}
 
 
 def _versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion]:
-    """The model versions that a deployment may serve, or those of an experiment until it stops."""
+    """Yields the model versions in use by a deployment or an active experiment."""
     if stored.resource.kind == "Deployment":
         progress = progress_of(stored.status)
         for candidate in (progress.serving, progress.previous, progress.target):
@@ -71,7 +71,7 @@ def _versions(stored: StoredResource, gallery: Gallery) -> Iterator[ModelVersion
 
 
 def _pinned_fingerprints(resource: Resource) -> Iterator[str]:
-    """The fingerprints in ``view@fingerprint:feature``, wherever a definition has one."""
+    """Yields the view fingerprints that a definition pins with ``view@fingerprint:feature``."""
     definition = resource.definition
     names: Iterable[str] = ()
     if isinstance(definition, FeatureService):

@@ -11,7 +11,7 @@ from tondo.features.values.naming import short_name
 
 
 class Visibility:
-    """Filters resources for a caller. Without a caller, everything is visible."""
+    """Determines which resources a caller can see. If the caller is None, all are visible."""
 
     def __init__(self, caller: Identity | None, resources: Iterable[Resource]) -> None:
         self._caller = caller
@@ -20,17 +20,17 @@ class Visibility:
         self._shared = {each.name: each.spec.get("shared", ()) for each in projects}
 
     def has_role(self, role: Role, project: str) -> bool:
-        """Whether the caller has this role or a higher one in a project."""
+        """Returns whether the caller has at least ``role`` in the project."""
         return self._caller is None or self._caller.may(role, project)
 
     def includes(self, resource: Resource) -> bool:
-        """Whether the caller may know that a resource exists."""
+        """Returns whether the resource is visible to the caller."""
         if self.is_complete or self.has_role(Role.VIEWER, resource.project):
             return True
         return self.is_shared(resource.project, resource.name)
 
     def is_shared(self, project: str, name: str) -> bool:
-        """Whether a project lets everyone read its resource with this name."""
+        """Returns whether the project shares the named resource with all users."""
         patterns = self._shared.get(project, ())
         return any(fnmatchcase(short_name(name), pattern) for pattern in patterns)
 
@@ -38,5 +38,5 @@ class Visibility:
 def list_dependents(addresses: Sequence[str], hidden: Collection[str]) -> str:
     """Joins addresses with commas, replacing all hidden addresses with one placeholder."""
     visible = [address for address in addresses if address not in hidden]
-    rest = ["a resource in another project"] if len(visible) < len(addresses) else []
-    return ", ".join([*visible, *rest])
+    placeholder = ["a resource in another project"] if len(visible) < len(addresses) else []
+    return ", ".join([*visible, *placeholder])

@@ -14,7 +14,7 @@ from tondo.features.values.yaml_text import Loader
 
 @dataclass(frozen=True, slots=True)
 class YamlDocument:
-    """One document of a file, and its data."""
+    """A parsed YAML document, with its node tree for looking up source locations."""
 
     file: str
     data: Any
@@ -35,16 +35,16 @@ class YamlDocument:
         return _format_location(self.file, self._locate(path)[0])
 
     def is_blank(self, *path: object) -> bool:
-        """Whether nothing, not even ``null``, is written after the field at a path."""
+        """Returns whether the field at ``path`` is blank. An explicit ``null`` is not blank."""
         return bool(self._locate(path)[1].value == "")
 
     def _locate(self, path: tuple[object, ...]) -> tuple[yaml.Mark, yaml.Node]:
         mark, node = self.node.start_mark, self.node
         for part in path:
-            inner = _find_child(node, part)
-            if inner is None:
+            child = _find_child(node, part)
+            if child is None:
                 break
-            mark, node = inner
+            mark, node = child
         return mark, node
 
 

@@ -1,1 +1,1 @@
-"""The Python API: ``Store`` for a local installation, and ``Remote`` for one behind its API."""
+"""The Python API: ``Store`` for local installations and ``Remote`` for access over HTTP."""

@@ -26,7 +26,7 @@ Length = timedelta | str | int
 
 
 class Written(TypedDict, total=False):
-    """Parsing options for input whose format cannot be detected, as in commands that read files."""
+    """Parsing options that override format detection. They mirror the CLI's file options."""
 
     times: str
     dates: str
@@ -45,8 +45,8 @@ class JoinRowOptions(Written, total=False):
 
 def join_names(names: str | Iterable[str]) -> str:
     """Joins names with commas. Raises BadInput if a name is not a string."""
-    is_one = isinstance(names, str) or not isinstance(names, Iterable)
-    parts: list[object] = [names] if is_one else list(names)
+    is_scalar = isinstance(names, str) or not isinstance(names, Iterable)
+    parts: list[object] = [names] if is_scalar else list(names)
     for part in parts:
         if not isinstance(part, str):
             hint = "Pass names as strings, such as 'view:feature' or ['view:*']."
@@ -55,7 +55,7 @@ def join_names(names: str | Iterable[str]) -> str:
 
 
 def json_row(name: str, row: Any) -> dict[str, Any]:
-    """Keys or request fields as JSON values, from a mapping, a series or a table of one row."""
+    """Converts a mapping, series or single-row table to a JSON-serializable dict."""
     from tondo.features.frames.frame import read_row
 
     if isinstance(row, Mapping):  # an array or a series with one element becomes a scalar
@@ -92,12 +92,12 @@ def _json_value(path: str, value: Any) -> Any:
         return value
     if hasattr(value, "tolist"):  # a tensor or a series
         return _json_value(path, value.tolist())
-    message = f"{path} is {value!r:.80}, which features cannot read"
+    message = f"{path} is {value!r:.80}, which is not a supported feature input type"
     raise BadInput(message, "Use a number, a string, a datetime, a list of these, or None.")
 
 
 def nest_format_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Converts options to request fields, nesting the parsing options under ``format_options``."""
+    """Converts options to request fields, nesting the parsing options under ``written``."""
     format_options = {
         name: value for name, value in options.items() if name in Written.__annotations__
     }
@@ -120,7 +120,7 @@ def span_text(span: Span | None) -> str | None:
         return str(span)
     if isinstance(span, tuple | list) and len(span) == 2 and None not in span:
         return "/".join(str(end if _is_day(end) else time_text(cast(Moment, end))) for end in span)
-    hint = "Use a day, such as date(2025, 3, 1), or a pair of days or times: (start, end)."
+    hint = "Pass a date, such as date(2025, 3, 1), or a (start, end) pair of dates or timestamps."
     raise BadInput(f"{span!r} is not a time range", hint)
 
 
@@ -128,43 +128,47 @@ def _is_day(value: object) -> bool:
     return isinstance(value, date) and not isinstance(value, datetime)
 
 
-def time_text(moment: Moment | None) -> str | None:
+def time_text(timestamp: Moment | None) -> str | None:
     """Formats a timestamp as RFC 3339. Strings and None pass through."""
-    if moment is None or isinstance(moment, str):
-        return moment
+    if timestamp is None or isinstance(timestamp, str):
+        return timestamp
     from tondo.features.frames.values import python_value
 
-    value = python_value(moment)
+    value = python_value(timestamp)
     if not isinstance(value, datetime | int):
-        hint = "Use a datetime with its time zone, or a string such as 2025-03-01T00:00:00Z."
-        raise BadInput(f"{moment!r} is not a time", hint)
+        hint = "Pass a timezone-aware datetime or a string such as 2025-03-01T00:00:00Z."
+        raise BadInput(f"{timestamp!r} is not a time", hint)
     return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
 
 
 def since_text(since: datetime | Length) -> str:
-    """The start of a period that lasts until now, given as a time or as its length."""
+    """Formats a ``since`` argument, which is either a timestamp or a lookback duration."""
     return (time_text(since) if isinstance(since, date) else length_text(since)) or ""
 
 
-def length_text(length: Length | None) -> str | None:
+def length_text(duration: Length | None) -> str | None:
     """Formats a duration in milliseconds. Strings and None pass through."""
-    if length is None or isinstance(length, str):
-        return length
+    if duration is None or isinstance(duration, str):
+        return duration
     from tondo.features.frames.values import python_value
 
-    value = python_value(length)
+    value = python_value(duration)
     if not (isinstance(value, timedelta | int) or is_duration(value)):
-        raise BadInput(f"{length!r} is not a duration", "Use a timedelta or a string such as 7d.")
+        raise BadInput(f"{duration!r} is not a duration", "Use a timedelta or a string such as 7d.")
     if isinstance(value, int) and not is_duration(value) and lacks_unit(value):
         raise BadInput(f"the duration {value} has no unit", duration_hint(value, as_text=True))
-    exact = value // timedelta(microseconds=1) if isinstance(value, timedelta) else round(value)
-    if exact % MILLISECOND:
-        raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
-    return f"{exact // MILLISECOND}ms"
+    duration_us = (
+        value // timedelta(microseconds=1) if isinstance(value, timedelta) else round(value)
+    )
+    if duration_us % MILLISECOND:
+        raise BadInput(
+            f"{duration_us} µs is not a whole number of milliseconds", "Round the duration."
+        )
+    return f"{duration_us // MILLISECOND}ms"
 
 
 class WrongType(BadInput, TypeError):
-    """An argument has the wrong type. Programs that catch TypeError keep working."""
+    """Raised for an argument of the wrong type. Subclasses TypeError for compatibility."""
 
 
 def project_paths(arguments: Iterable[object]) -> list[Path]:

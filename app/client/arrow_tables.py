@@ -1,4 +1,4 @@
-"""Converts tables in memory to the files that the store reads, and back."""
+"""Converts between in-memory tables and the files that operations read and write."""
 
 from __future__ import annotations
 
@@ -32,9 +32,10 @@ if TYPE_CHECKING:
 
 
 def arrow_table(rows: Any) -> pa.Table:
-    """The rows as an Arrow table; see ``read_frame``. An unnamed pandas index is dropped.
+    """Converts tabular data to an Arrow table, dropping any unnamed pandas index.
 
-    Raises BadInput if they are not a table, or if a column has mixed types.
+    See ``read_frame`` for supported inputs. Raises BadInput if the input is not tabular or a column
+    has mixed types.
     """
     frame = read_frame(rows)
     for column in frame.columns:
@@ -44,7 +45,7 @@ def arrow_table(rows: Any) -> pa.Table:
 
 
 def paths_of(rows: Any) -> list[Path]:
-    """The paths, if the rows are given as files or folders; empty for rows in memory."""
+    """Returns ``rows`` as a list of paths, or an empty list if it is in-memory data."""
     paths = rows if isinstance(rows, Sequence) and not isinstance(rows, str) else [rows]
     if not all(isinstance(path, str | os.PathLike) for path in paths):
         return []
@@ -53,7 +54,7 @@ def paths_of(rows: Any) -> list[Path]:
 
 @contextmanager
 def files_of(rows: Any, home: Path) -> Iterator[list[Path]]:
-    """Yields the files that hold the rows: the given paths, or a temporary one."""
+    """Yields file paths for ``rows``, writing in-memory data to a temporary file first."""
     with ExitStack() as stack:
         paths = paths_of(rows)
         stack.enter_context(in_python_terms(is_in_memory=not paths))
@@ -80,7 +81,7 @@ def files_in(
                 paths_by_field[name] = paths[0]
             else:
                 hint = "Pass the folder that contains the files."
-                raise BadInput(f"expected one file of rows, not {len(paths)}", hint)
+                raise BadInput(f"expected a single data file, got {len(paths)}", hint)
         yield paths_by_field
 
 
@@ -89,7 +90,7 @@ def with_added_columns(
 ) -> pa.Table:
     """Calls ``write`` to save the rows with added columns to ``out``, and returns that table.
 
-    Rows in memory keep the types of their own columns.
+    For in-memory input, the original column types are preserved.
     """
     if rows is None or paths_of(rows):
         write(rows, out)
@@ -132,7 +133,7 @@ def load_readable(rows: Any, load: Callable[[Any], IngestResult]) -> IngestResul
 
 @contextmanager
 def scratch(home: Path) -> Iterator[Path]:
-    """Yields a temporary folder inside the home, so that rows get the same access protection."""
+    """Yields a temporary directory inside the home, so that the home's permissions protect it."""
     home.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(prefix="scratch-", dir=home) as folder:
         yield Path(folder)

@@ -34,7 +34,7 @@ class OperationClient(ABC):
 
     @abstractmethod
     def _do(self, operation: Operation[..., R], **arguments: Any) -> R:
-        """Runs an operation; its body may be given as a dictionary."""
+        """Runs an operation and returns its result. The request body may be a dict."""
 
     def _look(self, operation: Operation[..., R], **arguments: Any) -> R:
         """Runs a read-only operation, retrying while the installation restarts."""
@@ -61,7 +61,7 @@ class OperationClient(ABC):
 
     @abstractmethod
     def _known_views(self) -> Sequence[FeatureView]:
-        """The applied views, with their earlier versions."""
+        """Returns all applied feature views, including earlier versions."""
 
     @contextmanager
     def _scratch(self) -> Iterator[Path]:
@@ -70,7 +70,7 @@ class OperationClient(ABC):
             yield Path(folder)
 
     def _definitions(self, project: str | Path | None) -> list[ResourceDocument]:
-        """The definitions in a project's folder, if one is given, as documents."""
+        """Loads a project directory as resource documents. Returns [] if ``project`` is None."""
         return [] if project is None else as_documents(self._load([project])[0])
 
     def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[str]]:
@@ -87,12 +87,12 @@ class OperationClient(ABC):
     def _audit_failure(
         self, kind: str, name: str, action: str, what: str = ""
     ) -> AbstractContextManager[None]:
-        """Records an error that stops a change before its operation, if the audit log is local."""
+        """Returns a context manager that audits client-side errors. A no-op for remote clients."""
         return nullcontext()
 
 
 def as_documents(resources: Sequence[Resource]) -> list[ResourceDocument]:
-    """Resources that are not stored yet, in the form of ``tondo get -o json``."""
+    """Converts unsaved resources to documents in ``tondo get -o json`` format."""
     from tondo.app.catalog.documents import document_of
     from tondo.app.catalog.resources import StoredResource
 

@@ -26,12 +26,12 @@ _PART = 16 * 1024 * 1024
 _WAIT_S = 1
 """The long-poll timeout, which is also the interval between progress updates."""
 _RESTART_TIMEOUT_S, _RETRY_DELAY_S = 60.0, 1.0
-_CONNECTION_HINT = "Check the address and the key, and whether the platform is up."
+_CONNECTION_HINT = "Check the URL and API key, and make sure that the platform is running."
 
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """A control API's URL and key. Without a key, the ``tondo login`` credentials are used.
+    """A connection to a control API. If ``key`` is empty, ``tondo login`` credentials are used.
 
     Names are resolved relative to ``project``.
     """
@@ -58,7 +58,7 @@ class Connection:
     def look(self, path: str, **query: Any) -> Any:
         """Sends a GET request, retrying while the API restarts.
 
-        Raises Unavailable if that takes more than a minute.
+        Raises Unavailable if the API is still unreachable after one minute.
         """
         deadline = monotonic() + _RESTART_TIMEOUT_S
         while True:
@@ -92,30 +92,30 @@ class Connection:
         if not file.is_file():
             raise NotFound(f"file {file} not found", "Tables and folders cannot be sent.")
         with file.open("rb") as source:
-            first = source.read(_PART)
-            id: str = self._send("POST", "/files", first, name=file.name)["file"]
-            while part := source.read(_PART):
-                self._send("PATCH", f"/files/{id}", part, at=source.tell() - len(part))
+            first_chunk = source.read(_PART)
+            id: str = self._send("POST", "/files", first_chunk, name=file.name)["file"]
+            while chunk := source.read(_PART):
+                self._send("PATCH", f"/files/{id}", chunk, at=source.tell() - len(chunk))
         return id
 
     def send_rows(self, path: Path) -> str:
         """Uploads a data file or folder and returns its ID.
 
-        The ``key=value`` folders in and above it are sent too, because they are columns.
+        Hive-style ``key=value`` directories are preserved, because they define partition columns.
         """
         path = path.absolute()
         depth = len([*takewhile(is_partition, path.parents)])
         if not (path.is_dir() or depth):
             return self.send(path)
         files = data_files([path])
-        # "sales/.." is a name that the platform would refuse, and has no columns.
+        # The server rejects names such as "sales/..", which define no partition columns anyway.
         root = Path("rows") if path.name in ("", "..") else path.relative_to(path.parents[depth])
         id: str = self.ask("POST", "/folders", root=root.as_posix())["file"]
         for file in files:
             name = (root / file.path.relative_to(path)).as_posix()
             with file.path.open("rb") as source:
-                for at in range(0, max(file.path.stat().st_size, 1), _PART):
-                    self._send("PATCH", f"/folders/{id}", source.read(_PART), path=name, at=at)
+                for offset in range(0, max(file.path.stat().st_size, 1), _PART):
+                    self._send("PATCH", f"/folders/{id}", source.read(_PART), path=name, at=offset)
         return id
 
     def _send(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
@@ -130,8 +130,8 @@ class Connection:
             self._stream("GET", f"/files/{id}", {}) as response,
             temporary.open("wb") as target,
         ):
-            for piece in response.iter_bytes():
-                target.write(piece)
+            for chunk in response.iter_bytes():
+                target.write(chunk)
 
     def _parse_json(self, response: httpx.Response) -> Any:
         if "json" not in response.headers.get("content-type", ""):

@@ -1,4 +1,4 @@
-"""Results of the Python API: plain data that notebooks show as tables."""
+"""Result types for the Python API: dicts and lists that render as tables in notebooks."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ has_notes: ContextVar[bool] = ContextVar("tondo_notes", default=False)
 
 
 class Result(dict[str, Any]):
-    """One result, with the keys of ``-o json``.
+    """An operation's result, as a dict with the same keys as the CLI's ``-o json`` output.
 
-    Its ``remarks`` and ``warnings`` are also logged, and Python writes them to standard error.
+    Any ``remarks`` and ``warnings`` are also logged, to stderr by default.
     """
 
     def __init__(self, data: Mapping[str, Any]) -> None:
@@ -43,15 +43,15 @@ class Result(dict[str, Any]):
 
 
 def as_result(data: Row) -> Row:
-    """Wraps data in a ``Result``, while editors and type checkers still see its keys."""
+    """Wraps data in a ``Result`` while preserving its static type."""
     return cast(Row, Result(data))
 
 
 class Listing(list[Row]):
-    """Rows of data, which pandas, Polars and DuckDB read as a table."""
+    """A list of result rows that pandas, Polars and DuckDB can read as a table."""
 
     def to_arrow(self) -> pa.Table:
-        """The rows as an Arrow table. Nested data stays nested, or is text if its types differ."""
+        """Converts the rows to an Arrow table. Nested values of mixed types become strings."""
         import pyarrow as pa
 
         from tondo.features.frames.frame import read_frame
@@ -59,7 +59,7 @@ class Listing(list[Row]):
         return pa.table({column.name: column.values for column in read_frame(plain(self)).columns})
 
     def to_pandas(self) -> Any:
-        """The rows as a pandas frame."""
+        """Converts the rows to a pandas DataFrame."""
         return self.to_arrow().to_pandas()
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
@@ -85,7 +85,7 @@ def _cells(values: Iterable[Any]) -> str:
 
 
 def _html(value: Any) -> str:
-    """A value as HTML; nested data is shown as YAML."""
-    nested = isinstance(value, Mapping | list) and value
-    text = as_yaml(value) if nested else cell(value)
-    return f"<pre>{escape(text)}</pre>" if nested else escape(text)
+    """Renders a value as HTML, using YAML for nested data."""
+    is_nested = isinstance(value, Mapping | list) and value
+    text = as_yaml(value) if is_nested else cell(value)
+    return f"<pre>{escape(text)}</pre>" if is_nested else escape(text)

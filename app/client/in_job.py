@@ -34,25 +34,31 @@ if TYPE_CHECKING:
 
 
 def open_in_job(submitter: Submitter, home: Path | None, config: Path | None) -> Store:
-    """Implements ``tondo.open()`` inside a job. Raises Forbidden for another installation."""
+    """Implements ``tondo.open()`` inside a job.
+
+    Raises Forbidden if a non-operator tries to open a different installation.
+    """
     if is_operator(submitter):
         return OperatorStore(submitter, local_platform(submitter, "tondo.open()", config, home))
     if home is not None and os.path.realpath(home) != os.path.realpath(submitter.home):
         deny_operator_command(submitter, "tondo.open() with another home")
-    return cast(Store, JobStore(submitter))  # it has the same methods
+    return cast(Store, JobStore(submitter))  # JobStore implements the same methods as Store
 
 
 def local_platform(
     submitter: Submitter, command: str, config: Path | None = None, home: Path | None = None
 ) -> Platform:
-    """Direct access to the platform's files and processes. Raises Forbidden for non-operators."""
+    """Opens the platform for direct file and process access. Raises Forbidden for non-operators."""
     if not is_operator(submitter):
         deny_operator_command(submitter, command)
     return replace(open_platform(config, home), project=project_here() or submitter.project)
 
 
 def is_operator(submitter: Submitter) -> bool:
-    """Whether an operator's job still has that role. Raises Unauthorized if its key is revoked."""
+    """Returns whether the job was submitted by an operator who still has that role.
+
+    Raises Unauthorized if the submitter's key has been revoked.
+    """
     if not submitter.was_operator:
         return False
     from tondo.app.api.callers import Callers
@@ -80,13 +86,13 @@ def _submitter_platform(submitter: Submitter) -> Platform:
 
 
 def _has_home(submitter: Submitter) -> bool:
-    """Whether this node has the whole home, and not just copies of a few files."""
+    """Returns whether this node has the full home directory rather than a partial copy."""
     home = Home(Path(submitter.home))
     return home.root.exists() and not home.copied.exists()
 
 
 class OperatorStore(Store):
-    """Direct access for an operator's job, which ends when the operator loses the role."""
+    """A local client for an operator's job. Rechecks the operator role on every access."""
 
     def __init__(self, submitter: Submitter, platform: Platform) -> None:
         self._submitter = submitter
@@ -124,23 +130,23 @@ class JobStore(Remote):
         return JobStore(self._submitter, STORED)
 
     def up(self) -> None:
-        """Raises Forbidden: only operators start the platform."""
+        """Raises Forbidden: only operators can start the platform."""
         deny_operator_command(self._submitter, "tondo up")
 
     def restart(self) -> None:
-        """Raises Forbidden: only operators restart the platform."""
+        """Raises Forbidden: only operators can restart the platform."""
         deny_operator_command(self._submitter, "tondo restart")
 
     def down(self) -> None:
-        """Raises Forbidden: only operators stop the platform."""
+        """Raises Forbidden: only operators can stop the platform."""
         deny_operator_command(self._submitter, "tondo down")
 
     def create_set(self, rows: Any, features: Any, **options: Any) -> TrainingSet:
-        """Joins rows into a stored training set, as ``create_training_set`` does, and opens it."""
+        """Creates a training set with ``create_training_set`` and opens it for reading."""
         from tondo.app.data.service.retrieval import find_set
 
         self._check_home(
-            "open a training set", "Use create_training_set(), or join() for the rows."
+            "open a training set", "Use create_training_set(), or join() to fetch the rows."
         )
         id = self.create_training_set(rows, features, **options)["id"]
         return find_set(_submitter_platform(self._submitter).home, id)
@@ -152,7 +158,10 @@ class JobStore(Remote):
     def _why_here(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
-        """Returns the reason to train in process, or "". A driver has the job's environment."""
+        """Returns the reason to train in this process, or "" to submit a separate job.
+
+        A Ray job's driver trains in process because it already has the job's environment.
+        """
         return "it is a Ray job" if in_ray_job() and _has_home(self._submitter) else ""
 
     def _train_here(

@@ -38,9 +38,9 @@ class Installation(
     RunMethods,
     StreamMethods,
 ):
-    """An installation, local or remote. Methods return plain data, which notebooks display."""
+    """The base class of the local and remote clients. Methods return dicts and lists."""
 
-    # Earlier releases used these names. They keep working, but the manual does not list them.
+    # Undocumented aliases, retained for backward compatibility.
     ask_model = DeploymentMethods.predict_raw
     home = DiagnosticMethods.overview
     make_set = DataMethods.create_training_set

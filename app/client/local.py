@@ -1,6 +1,6 @@
-"""The client returned by ``tondo.open()``: the CLI's commands as Python methods.
+"""The local client returned by ``tondo.open()``.
 
-Methods are named after the commands and return the data of ``-o json``.
+Each method mirrors a CLI command and returns the same data as its ``-o json`` output.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ if TYPE_CHECKING:
 class Store(Installation):
     """A client for the features, models and resources of a local installation.
 
-    Rows may be an Arrow table, a pandas or Polars frame, a DuckDB relation, a list of dictionaries
-    or the path of a file; tables come back as Arrow tables. Methods raise a ``TondoError``, which
-    says what is wrong and what to do.
+    Tabular input can be an Arrow table, a pandas or Polars DataFrame, a DuckDB relation, a list of
+    dicts or a file path. Tabular results are returned as Arrow tables. On failure, methods raise a
+    ``TondoError`` with a message and a suggested fix.
     """
 
     def __init__(self, platform: Platform) -> None:
@@ -61,7 +61,7 @@ class Store(Installation):
         self._platform = open_platform(None, self._platform.home.root)
 
     def restart(self) -> None:
-        """Replaces the platform's processes, while predictions continue."""
+        """Restarts the platform's processes without interrupting serving."""
         from tondo.app.cluster.service.starting import restart
 
         with progress("restart") as advance:
@@ -179,7 +179,7 @@ class Store(Installation):
         project: str | Path | None = None,
         advance: ProgressCallback = no_progress,
     ) -> FinishedRun:
-        """Trains in this process, given the other fields of ``POST /runs``."""
+        """Trains in this process. ``request`` is the ``POST /runs`` body without ``family``."""
         from tondo.app.runs.service.training import run_here
         from tondo.app.runs.service.training_quota import check_training_quota
 

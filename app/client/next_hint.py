@@ -10,12 +10,12 @@ from tondo.app.terminal.output import note
 
 
 def show_next() -> None:
-    """Suggests the next command, on a terminal only."""
+    """Prints a suggested next command if stderr is a terminal."""
     if not sys.stderr.isatty():
         return
     try:
         command = current_client().next_command()["command"]
-    except TondoError:  # the command itself is done, and this is only advice
+    except TondoError:  # a failed suggestion must not fail the command
         return
     if command:
         note(f"Next: {command}")

@@ -54,7 +54,7 @@ def connect(url: str, key: str = "") -> Remote:
     submitter = None if key else current_submitter()
     if submitter is None:
         return Remote(url, key)
-    if not submitter.is_at(url):  # the sign-ins on this machine are not the submitter's
+    if not submitter.is_at(url):  # this machine's saved logins belong to another user
         message = f"a job needs an API key for {url}"
         raise Usage(
             message, "Pass a key. For the job's own platform, use tondo.open() without TONDO_URL."

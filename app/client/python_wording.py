@@ -20,7 +20,7 @@ _VALUES = {
     "encoding": r"cp\d+|utf-\d+",
     "sheet": r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*\"""",
 }
-"""Patterns for the values that hints suggest for each option."""
+"""Maps each CLI option to a regex that matches its values in error hints."""
 _OPTION = re.compile(r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|stream|run)\b")
 
 
@@ -53,7 +53,7 @@ def _with_arguments(hint: str) -> str:
 
 
 def _as_arguments(name: str, value: str, choices: re.Match[str]) -> str:
-    """``--times s or ms`` as ``times="s" or times="ms"``."""
+    """Rewrites a match such as ``--times s or ms`` to ``times="s" or times="ms"``."""
     if name == "sheet":  # quoted already
         return f"{name}={choices[1]}"
     return re.sub(value, rf'{name}="\g<0>"', choices[1])

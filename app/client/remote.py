@@ -1,6 +1,6 @@
 """The client returned by ``tondo.connect()``, which uses a remote control API.
 
-Methods are named after those of ``Store``, and return the same data.
+Its methods have the same names and return values as the ``Store`` methods.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _BEGINS_S = 600.0
 
 
 class Remote(Installation):
-    """A client for a remote installation. Projects are loaded locally and sent as data."""
+    """A client for a remote installation. Projects are loaded locally and then uploaded."""
 
     def __init__(self, url: str, key: str = "") -> None:
         if key and not is_secure_url(url):
@@ -154,7 +154,7 @@ class Remote(Installation):
             except NotFound:  # the run is only recorded once its job has started
                 if monotonic() >= deadline:
                     message = f"{run} did not start within {_BEGINS_S:g} s"
-                    hint = f"Read its log with Ray's client: ray job logs {job_of(run)}"
+                    hint = f"Check the job log: ray job logs {job_of(run)}"
                     raise Unavailable(message, hint) from None
             sleep(_POLL_S)
 

@@ -43,14 +43,15 @@ def new_session(command: str = "this command") -> Iterator[None]:
 
 
 def use_config(config: Path | None) -> None:
-    """Sets the settings file for this run."""
+    """Sets the settings file for the current CLI invocation."""
     _current.get().config = config
 
 
 def platform() -> Platform:
-    """The installation that this command works with, opened once.
+    """Returns the current command's local platform, opening it on first use.
 
-    This is direct access, so it raises Forbidden in a non-operator's job.
+    Raises Forbidden in a non-operator's job, because the platform object bypasses permission
+    checks.
     """
     from tondo.app.installation.compose import open_platform
     from tondo.app.installation.current_project import project_here
@@ -90,7 +91,7 @@ def current_client() -> Store | Remote:
 
 
 def refuse_in_job() -> None:
-    """Raises Forbidden in a team's job, for commands that change files of the platform's user."""
+    """Raises Forbidden in a non-operator's job. Guards commands that modify the OS user's files."""
     from tondo.app.installation.jobs.submitters import current_submitter
 
     if (submitter := current_submitter()) is not None:
@@ -119,17 +120,17 @@ def library(project: Path | None) -> Library:
     return preview_library(installation, project)
 
 
-def parse_pairs(texts: Sequence[str], option: str) -> dict[str, str]:
+def parse_pairs(pairs: Sequence[str], option: str) -> dict[str, str]:
     """Parses ``name=value`` strings into a dict. Raises Usage for invalid input."""
     values = {}
-    for text in texts:
-        name, equals, value = text.partition("=")
+    for pair in pairs:
+        name, equals, value = pair.partition("=")
         if not (name and equals):
-            raise Usage(f"{option} {text!r} is not a name=value pair", f"Use {option} name=value.")
+            raise Usage(f"{option} {pair!r} is not a name=value pair", f"Use {option} name=value.")
         if name in values:
             raise Usage(f"{option} sets {name!r} twice", "Pass each name once.")
         try:
-            text.encode()
+            pair.encode()
         except UnicodeEncodeError:
             message = f"{option} {name!a}: the value is not valid UTF-8"
             raise Usage(message, "Set the terminal to UTF-8.") from None

@@ -1,1 +1,1 @@
-"""The single writer of the catalog and the registry, and the plans that it applies."""
+"""The control plane, which plans and performs all catalog and model registry writes."""

@@ -1,4 +1,4 @@
-"""Sends commands to the control plane: to its actor, or to a service in this process."""
+"""Sends commands to the control plane, through its Ray actor or an in-process service."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _TIMEOUT_S = 60.0
 
 
 class Control(Protocol):
-    """Runs commands of the control plane."""
+    """The interface for sending commands to the control plane."""
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a command of the control service and returns its result."""
@@ -37,7 +37,7 @@ class Control(Protocol):
 def control(platform: Platform, who: str) -> Iterator[Control]:
     """Connects to the control actor, or to an in-process service if the platform is down.
 
-    Raises Conflict, naming the process, if another process is writing to the catalog.
+    Raises Conflict if another process holds the catalog's write lock.
     """
     cluster = platform.cluster()
     if cluster is not None:
@@ -52,7 +52,7 @@ def control(platform: Platform, who: str) -> Iterator[Control]:
 
 
 class ActorControl:
-    """Implements Control through Ray."""
+    """A ``Control`` implementation that forwards commands to the control actor on Ray."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._ray = connect(cluster)
@@ -67,8 +67,8 @@ class ActorControl:
 
         try:
             actor = self._ray.get_actor(CONTROL_ACTOR, namespace=NAMESPACE)
-            pending = getattr(actor, method).remote(*arguments)
-            return self._ray.get(pending, timeout=_TIMEOUT_S)
+            result_ref = getattr(actor, method).remote(*arguments)
+            return self._ray.get(result_ref, timeout=_TIMEOUT_S)
         except RayTaskError as error:
             if isinstance(error.cause, TondoError):
                 raise error.cause from None

@@ -24,10 +24,13 @@ _PARSING_OPTIONS = ("times", "dates", "decimal", "encoding", "sheet", "units", "
 
 @dataclass(frozen=True)
 class Consequences:
-    """Consequences of changes, given all resources after them and the sizes of lake tables.
+    """Describes the downstream impact of planned changes.
 
-    ``library`` holds the same resources, and the earlier versions of views. Resources with an
-    address in ``hidden`` are counted, but never named.
+    Attributes:
+        resources: All resources as they will be after the changes.
+        sizes: The size of each lake table.
+        library: The feature definitions in ``resources``, plus earlier view versions.
+        hidden: The addresses that the caller cannot see. They are counted but never listed.
     """
 
     resources: Sequence[Resource]
@@ -55,14 +58,16 @@ class Consequences:
 
     def of_change(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         """Returns the follow-up steps and affected resources for a semantic change."""
-        hidden = sum(address in self.hidden for address in self._all_readers(resource))
-        hidden_note = f"affects {hidden:,} resource{'s' * (hidden != 1)} in other projects"
-        return (*self._visible_effects(before, resource), *([hidden_note] if hidden else []))
+        hidden_count = sum(address in self.hidden for address in self._all_readers(resource))
+        hidden_note = (
+            f"affects {hidden_count:,} resource{'s' * (hidden_count != 1)} in other projects"
+        )
+        return (*self._visible_effects(before, resource), *([hidden_note] if hidden_count else []))
 
     def _visible_effects(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         definition, effects = resource.definition, list(self.of_new(resource))
         if isinstance(definition, Source | Entity):
-            # If this changes a view's meaning, the view has a change of its own in the plan.
+            # Views that change semantically as a result are listed separately in the plan.
             views = (
                 f"view {name} reads it" for name in self._dependent_names(resource, "FeatureView")
             )
@@ -81,26 +86,26 @@ class Consequences:
             yield from reinterpretations(old, new)
         if new.at is not None:
             return
-        # Rows are converted and checked when they are loaded, so later options miss them.
+        # Rows are parsed and validated at ingestion, so new options do not affect stored rows.
         before, after = _load_options(old), _load_options(new)
         changed = ", ".join(f"{name}=" for name in after if before[name] != after[name])
         size = self.sizes.get(new.table)
         if changed and size is not None and (size.rows or "expect=" in changed):
             yield (
-                f"the change of {changed} only affects new loads: the rows stored in {new.table} "
+                f"changing {changed} only affects new loads: the rows stored in {new.table} "
                 f"({size.rows:,}) are not reprocessed"
             )
             yield _how_to_reload(new)
 
     def warnings(self, touched: Collection[str]) -> Iterator[str]:
-        """Risky uses of topics and deprecated views that concern a resource in ``touched``."""
+        """Yields topic and deprecation warnings that involve a resource in ``touched``."""
         for resource in self.resources:
             if resource.address in touched and resource.kind in ("Source", "FeatureView"):
                 yield from topic_warnings(resource.definition)
             reason = resource.spec.get("definition", {}).get("deprecated")
-            users = sorted(self._visible_readers(resource.address)) if reason else []
-            if users and not {resource.address, *users}.isdisjoint(touched):
-                readers = ", ".join(users)
+            dependents = sorted(self._visible_readers(resource.address)) if reason else []
+            if dependents and not {resource.address, *dependents}.isdisjoint(touched):
+                readers = ", ".join(dependents)
                 yield f"{resource.address} is deprecated ({reason}) and still read by {readers}"
 
     def _model_effects(self, before: Resource, resource: Resource) -> Iterator[str]:
@@ -126,17 +131,17 @@ class Consequences:
                 "which is no longer updated because its source changed: promote a version that "
                 "was trained on the new one"
             )
-        if not isinstance(view, FeatureView):  # each of its views says whether it is updated
+        if not isinstance(view, FeatureView):  # update status is reported per view
             return "until a version trained on the new one is served"
         return "which is updated until a version trained on the new one is served"
 
     @cached_property
     def _readers(self) -> Mapping[str, list[str]]:
-        """Address → the addresses of the resources that need it directly."""
+        """Maps each resource address to the addresses of its direct dependents."""
         readers: dict[str, list[str]] = {}
         for resource in self.resources:
-            for need in dependencies_of(resource):
-                readers.setdefault(need, []).append(resource.address)
+            for dependency in dependencies_of(resource):
+                readers.setdefault(dependency, []).append(resource.address)
         return readers
 
     def _visible_readers(self, address: str) -> list[str]:
@@ -147,13 +152,13 @@ class Consequences:
         return _names(self._all_readers(resource).difference(self.hidden), kind)
 
     def _all_readers(self, resource: Resource) -> set[str]:
-        reached: set[str] = set()
-        waiting = [resource.address]
-        while waiting:
-            new = set(self._readers.get(waiting.pop(), ())) - reached
-            reached |= new
-            waiting += new
-        return reached
+        visited: set[str] = set()
+        stack = [resource.address]
+        while stack:
+            unvisited = set(self._readers.get(stack.pop(), ())) - visited
+            visited |= unvisited
+            stack += unvisited
+        return visited
 
 
 def _load_options(source: Source) -> dict[str, object]:
@@ -168,9 +173,9 @@ def _load_options(source: Source) -> dict[str, object]:
 
 def _how_to_reload(source: Source) -> str:
     command = f"tondo features ingest {source.name} FILES"
-    if source.stream is not None:  # no file has the rows that came through the stream
+    if source.stream is not None:  # streamed rows cannot be reloaded from files
         return f"to replace the rows in a time range, run {command} --replace FROM/UNTIL"
-    return f"to replace them all, pass all their files to {command} --replace all"
+    return f"to replace all stored rows, pass every data file to {command} --replace all"
 
 
 def _window_notes(view: FeatureView) -> Iterator[str]:

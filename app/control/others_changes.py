@@ -24,7 +24,7 @@ def plan_against_catalog(
     catalog: Catalog,
     gallery: Gallery,
     desired: Sequence[Resource],
-    whole: Iterable[str],
+    whole_projects: Iterable[str],
     sizes: Mapping[str, TableSize],
     *,
     is_undo: bool = False,
@@ -35,28 +35,29 @@ def plan_against_catalog(
     Also warns about changes that seem to come from a stale copy of the project, unless ``is_undo``
     is set.
     """
-    planned = plan(
+    change_plan = plan(
         catalog.list(),
         desired,
-        whole_projects=frozenset(whole),
+        whole_projects=frozenset(whole_projects),
         sizes=sizes,
         replaced=catalog.replaced("FeatureView"),
         caller=caller,
     )
-    _refuse_unknown_versions(gallery, planned)
+    _refuse_unknown_versions(gallery, change_plan)
     if is_undo:
-        return planned
+        return change_plan
     return replace(
-        planned, warnings=(*planned.warnings, *_stale_copy_warnings(catalog, planned, desired))
+        change_plan,
+        warnings=(*change_plan.warnings, *_stale_copy_warnings(catalog, change_plan, desired)),
     )
 
 
-def _refuse_unknown_versions(gallery: Gallery, planned: Plan) -> None:
+def _refuse_unknown_versions(gallery: Gallery, change_plan: Plan) -> None:
     """Raises DefinitionError if a new or changed deployment pins a nonexistent version.
 
     The first version of a model may be deployed before it is trained.
     """
-    for resource in (write.resource for write in planned.writes if isinstance(write, Put)):
+    for resource in (write.resource for write in change_plan.writes if isinstance(write, Put)):
         if resource.kind != "Deployment":
             continue
         spec = DeploymentSpec.model_validate(resource.spec)
@@ -69,20 +70,22 @@ def _refuse_unknown_versions(gallery: Gallery, planned: Plan) -> None:
                 continue
             latest = max(version.version for version in versions)
             raise DefinitionError(
-                f"{resource.address} names version {spec.reference} of {spec.family}, which does "
+                f"{resource.address} pins version {spec.reference} of {spec.family}, which does "
                 "not exist",
                 f"The latest version is {latest}. List all: tondo models list {spec.family}",
             ) from None
 
 
-def reject_stale_plan(catalog: Catalog, planned: Plan, position: int) -> None:
+def reject_stale_plan(catalog: Catalog, change_plan: Plan, position: int) -> None:
     """Raises Conflict if a resource in the plan was modified after the event at ``position``."""
     lines = [
-        line for write in planned.writes for line in _concurrent_changes(catalog, write, position)
+        line
+        for write in change_plan.writes
+        for line in _concurrent_changes(catalog, write, position)
     ]
     if lines:
         raise Conflict(
-            "\n  ".join(["others changed the same resources since this was planned:", *lines]),
+            "\n  ".join(["these resources were modified after the plan was created:", *lines]),
             "Update your files and review the plan again. Nothing was changed.",
         )
 
@@ -90,15 +93,17 @@ def reject_stale_plan(catalog: Catalog, planned: Plan, position: int) -> None:
 def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) -> Iterator[str]:
     kind, name = _address(write)
     events = [e for e in catalog.events(kind, name, after=position) if e.action in CHANGES]
-    first = next((e for e in events if e.was is not None or e.action == CREATE), None)
+    first_change = next((e for e in events if e.was is not None or e.action == CREATE), None)
     stored = catalog.find(kind, name)
     current = None if stored is None else stored.resource
-    if first is None or (
+    if first_change is None or (
         current and isinstance(write, Put) and is_same_except_origin(current, write.resource)
     ):
         return
     fields = [
-        each.data() for each in differences(first.was, current) if each.field != "metadata.origin"
+        each.data()
+        for each in differences(first_change.was, current)
+        if each.field != "metadata.origin"
     ]
     if fields:
         yield f"{kind}/{name}: {_describe_event(events[-1])}"
@@ -106,10 +111,10 @@ def _concurrent_changes(catalog: Catalog, write: Put | Delete, position: int) ->
 
 
 def _stale_copy_warnings(
-    catalog: Catalog, planned: Plan, desired: Sequence[Resource]
+    catalog: Catalog, change_plan: Plan, desired: Sequence[Resource]
 ) -> Iterator[str]:
     folders = {r.project: r.origin for r in desired if r.kind == "Project"}
-    for write in planned.writes:
+    for write in change_plan.writes:
         kind, name = _address(write)
         stored = catalog.find(kind, name)
         if (

@@ -60,9 +60,12 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The changes in order, unchanged resources included, and the writes that make them.
+    """The result of planning an apply.
 
-    ``warnings`` name what is allowed but should be fixed.
+    Attributes:
+        changes: One entry per resource, including unchanged resources.
+        writes: The catalog writes that carry out the changes.
+        warnings: Problems that do not block the apply.
     """
 
     changes: tuple[Change, ...]
@@ -71,7 +74,7 @@ class Plan:
 
     @property
     def empty(self) -> bool:
-        """Whether there is nothing to do."""
+        """Whether the plan contains no writes."""
         return not self.writes
 
     def data(self) -> ChangeSet:
@@ -94,10 +97,10 @@ def plan(
 ) -> Plan:
     """Computes the changes needed to get from the ``current`` to the ``desired`` resources.
 
-    Resources that a project in ``whole_projects`` no longer has are deleted. ``sizes`` are those of
-    the lake's tables, to show how much must be recomputed. ``replaced`` are earlier definitions,
-    which services may pin. Neither the plan nor its errors name resources that are hidden from the
-    ``caller``. Raises DefinitionError if the result is inconsistent.
+    Resources of ``whole_projects`` that are missing from ``desired`` are deleted. ``sizes``
+    contains lake table sizes, used to estimate recomputation. ``replaced`` lists earlier
+    definitions that feature services may pin. Resources hidden from ``caller`` never appear in the
+    plan or its errors. Raises DefinitionError if the resulting state is inconsistent.
     """
     before = {stored.resource.address: stored for stored in current}
     applied = {address: stored.resource for address, stored in before.items()}
@@ -110,20 +113,24 @@ def plan(
         and not is_default_monitor(stored.resource)
         and stored.resource.project in whole_projects
     }
-    replaced_or_gone = new.keys() | deleted.keys()
-    untouched = (s.resource for address, s in before.items() if address not in replaced_or_gone)
+    affected_addresses = new.keys() | deleted.keys()
+    untouched = (s.resource for address, s in before.items() if address not in affected_addresses)
     after = [*untouched, *new.values()]
-    ended = {stored.resource.address for stored in current if _stays_ended(stored, new)}
-    live = [resource for resource in after if resource.address not in ended]
-    former = [stored.resource for stored in current]
-    visibility = Visibility(caller, former)
-    hidden = {each.address for each in former if not visibility.includes(each)} - new.keys()
-    _refuse_orphans([stored.resource for stored in deleted.values()], live, hidden)
-    library = _check_as_caller(after, ended, [*replaced, *former], hidden)
-    check_limits(former, after)
-    check_tiers(former, after)
+    stopped_experiments = {
+        stored.resource.address for stored in current if _stays_ended(stored, new)
+    }
+    active_resources = [
+        resource for resource in after if resource.address not in stopped_experiments
+    ]
+    old_resources = [stored.resource for stored in current]
+    visibility = Visibility(caller, old_resources)
+    hidden = {each.address for each in old_resources if not visibility.includes(each)} - new.keys()
+    _refuse_orphans([stored.resource for stored in deleted.values()], active_resources, hidden)
+    library = _check_as_caller(after, stopped_experiments, [*replaced, *old_resources], hidden)
+    check_limits(old_resources, after)
+    check_tiers(old_resources, after)
     consequences = Consequences(after, sizes or {}, library, hidden)
-    units = UnitCheck(former, after)
+    units = UnitCheck(old_resources, after)
     changes, writes = [], list[Put | Delete]()
     for address, resource in new.items():
         stored = before.get(address)
@@ -137,73 +144,75 @@ def plan(
         changes.append(Change(DELETE, resource.kind, resource.name, resource.fingerprint))
         writes.append(Delete(resource.kind, resource.name, stored.version))
     visible = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
-    written = [write.resource for write in writes if isinstance(write, Put)]
+    changed_resources = [write.resource for write in writes if isinstance(write, Put)]
     nonempty_tables = {table for table, size in (sizes or {}).items() if size.rows}
     warnings = (
-        *successor_warnings(former, after, nonempty_tables),
-        *retention_warnings(former, after, nonempty_tables),
+        *successor_warnings(old_resources, after, nonempty_tables),
+        *retention_warnings(old_resources, after, nonempty_tables),
         *consequences.warnings(new),
         *missing_rollout_warnings(after, new),
         *_duplicate_model_warnings(after, new, hidden),
         *units.warnings(hidden),
         *feature_warnings(new.values()),
         *over_limit_warnings(visible),
-        *_shared_storage_warnings(written, [each for each in after if each.address not in hidden]),
+        *_shared_storage_warnings(
+            changed_resources, [each for each in after if each.address not in hidden]
+        ),
     )
     return Plan(tuple(changes), tuple(writes), warnings)
 
 
 def _check(
-    resources: Sequence[Resource], ended: Collection[str], earlier: Sequence[Resource]
+    resources: Sequence[Resource], stopped: Collection[str], old_versions: Sequence[Resource]
 ) -> Library:
-    """The library of the resources. Raises DefinitionError if they are inconsistent."""
-    library = library_of(resources, earlier)
+    """Validates the resources and returns their library. Raises DefinitionError on conflicts."""
+    library = library_of(resources, old_versions)
     check_fallbacks(resources, library)
     check_chains(resources)
     check_rollouts(resources, library)
-    check_experiments([each for each in resources if each.address not in ended], library)
+    check_experiments([each for each in resources if each.address not in stopped], library)
     return library
 
 
 def _check_as_caller(
     resources: Sequence[Resource],
-    ended: Collection[str],
-    earlier: Sequence[Resource],
+    stopped: Collection[str],
+    old_versions: Sequence[Resource],
     hidden: Collection[str],
 ) -> Library:
-    """Like ``_check``, but an error about a hidden resource does not describe it."""
+    """Validates the resources without revealing hidden resources in error messages."""
     try:
-        return _check(resources, ended, earlier)
+        return _check(resources, stopped, old_versions)
     except DefinitionError:
         if not hidden:
             raise
-    _check(_with_dependencies(resources, hidden), ended, earlier)
+    _check(_with_dependencies(resources, hidden), stopped, old_versions)
     raise DefinitionError(
         "this change would break a resource in another project that depends on it",
-        "Add the new definition under another name, or ask an operator who uses the old one.",
+        "Add the new definition under a new name, or ask an operator which projects are affected.",
     )
 
 
 def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -> list[Resource]:
-    """The resources that are not hidden, and everything that they need."""
+    """Returns the visible resources and their transitive dependencies."""
     by_address = {each.address: each for each in resources}
     included = by_address.keys() - hidden
     visible = [by_address[address] for address in included]
     deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden)
     callers = [each for each in visible if each.kind in ("Chain", "Deployment")]
     included |= {each.address for each in deployments if dependents_of(each, callers)}
-    waiting = list(included)
-    while waiting:
-        needed = (dependencies_of(by_address[waiting.pop()]) & by_address.keys()) - included
-        included |= needed
-        waiting += needed
+    stack = list(included)
+    while stack:
+        dependencies = (dependencies_of(by_address[stack.pop()]) & by_address.keys()) - included
+        included |= dependencies
+        stack += dependencies
     return [each for each in resources if each.address in included]
 
 
 def _duplicate_model_warnings(
     resources: Sequence[Resource], touched: Collection[str], hidden: Collection[str]
 ) -> Iterator[str]:
-    """A warning for each model name that deployments share, if one of them is in ``touched``."""
+    """Yields a warning if a ``touched`` deployment shares its model name with another."""
     by_model: dict[str, list[str]] = {}
     for each in sorted((r for r in resources if r.kind == "Deployment"), key=lambda r: r.name):
         by_model.setdefault(each.spec.get("model") or each.spec["family"], []).append(each.address)
@@ -220,14 +229,14 @@ def _duplicate_model_warnings(
 
 
 def _shared_storage_warnings(
-    written: Sequence[Resource], resources: Sequence[Resource]
+    changed_resources: Sequence[Resource], resources: Sequence[Resource]
 ) -> Iterator[str]:
-    """Warnings for new or changed sources that use the table or stream of another project."""
+    """Yields warnings for new or changed sources that use another project's table or stream."""
     projects: dict[tuple[str, str], set[str]] = {}
     for source in (each for each in resources if each.kind == "Source" and each.project):
         for space, name in names_of(source):
             projects.setdefault((space, name), set()).add(source.project)
-    for source in (each for each in written if each.kind == "Source" and each.project):
+    for source in (each for each in changed_resources if each.kind == "Source" and each.project):
         for space, name in names_of(source):
             others = sorted(projects[space, name] - {source.project})
             if space in (TABLE, STREAM) and others:
@@ -247,10 +256,10 @@ def _refuse_orphans(
     deleted: Sequence[Resource], after: Sequence[Resource], hidden: Collection[str]
 ) -> None:
     for resource in deleted:
-        if users := dependents_of(resource, after):
+        if dependents := dependents_of(resource, after):
             raise DefinitionError(
                 f"{resource.address} is no longer in its project, "
-                f"but {list_dependents(users, hidden)} needs it",
+                f"but {list_dependents(dependents, hidden)} needs it",
                 "Restore the resource, or remove its dependents too.",
             )
 

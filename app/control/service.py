@@ -1,7 +1,7 @@
-"""The control plane's commands, which make every change to the catalog and model registry.
+"""The control plane's commands, which perform all catalog and model registry writes.
 
-One process runs them: the control actor while the platform is up, else the command line itself.
-Arguments and results are JSON-able data, so that the call is the same in both cases.
+Commands run in the control actor while the platform is up, and in the CLI process otherwise.
+Arguments and results are JSON-serializable, so both modes share one interface.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class ControlService:
         if handler is None:
             raise BadInput(
                 f"unknown command {command!r}",
-                "Use the version of Tondo that the cluster runs.",
+                "Use the same Tondo version as the cluster.",
             )
         return handler(self, **arguments)
 
@@ -87,7 +87,7 @@ class ControlService:
     ) -> ChangeSet:
         """Applies the resources atomically and returns the changes.
 
-        Raises Conflict if others changed the same resources since the plan with the position
+        Raises Conflict if any of the resources were modified after the catalog position
         ``planned_at``.
         """
         planned = self._plan(resources, whole, is_undo)
@@ -97,9 +97,9 @@ class ControlService:
         return planned.data()
 
     def definitions(self) -> dict[str, Any]:
-        """Every feature definition, current and replaced, as ``resource_from`` reads them.
+        """Returns all current and replaced feature definitions in serialized form.
 
-        ``readers`` lists the readers of each view version; see ``readers_in``.
+        The ``readers`` key maps each view version to the resources that consume it.
         """
         return {
             "resources": [resource_data(s.resource) for s in self.catalog.list(*DEFINITIONS)],
@@ -108,7 +108,7 @@ class ControlService:
         }
 
     def delete(self, kind: str, name: str, actor: str = "") -> ResourceDocument:
-        """Removes a resource. Raises Conflict while others need it."""
+        """Deletes a resource. Raises Conflict if other resources depend on it."""
         return self.delete_all([(kind, name)], actor)[0]
 
     def delete_all(
@@ -123,16 +123,16 @@ class ControlService:
         others = [s.resource for s in self.catalog.list() if not has_stopped(s)]
         remaining = [resource for resource in others if resource.address not in deleted_addresses]
         for resource in (stored.resource for stored in deleted):
-            if users := dependents_of(resource, remaining):
-                message = f"{resource.address} is needed by {', '.join(users)}"
-                raise Conflict(message, "Delete those first.")
-        check_tiers(others, remaining)  # without its Project, a project has the default tier
+            if dependents := dependents_of(resource, remaining):
+                message = f"{resource.address} is needed by {', '.join(dependents)}"
+                raise Conflict(message, "Delete the dependent resources first.")
+        check_tiers(others, remaining)  # deleting a Project resets its tier to the default
         deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted]
         self.catalog.write(deletes, actor, reason)
         return [document_of(stored) for stored in deleted]
 
     def create_version(self, draft: Mapping[str, Any]) -> dict[str, Any]:
-        """Registers a model version under the next number."""
+        """Registers a model version and assigns it the next version number."""
         return to_data(self.gallery.create(from_data(draft)))
 
     def label_version(self, **change: Any) -> dict[str, Any]:
@@ -144,7 +144,7 @@ class ControlService:
         self.gallery.prune([(family, number) for family, number in versions], actor=actor)
 
     def restore_version(self, **version: Any) -> None:
-        """Removes the mark of a pruned version; see ``Gallery.restore``."""
+        """Clears a model version's pruned flag; see ``Gallery.restore``."""
         self.gallery.restore(**version)
 
     def move_alias(self, **move: Any) -> dict[str, Any]:
@@ -169,13 +169,13 @@ class ControlService:
         return document_of(self.catalog.order("Deployment", name, apply_command, actor, data))
 
     def undo_rollout(self, name: str, reason: str, actor: str = "") -> UndoneRollout:
-        """Rolls a deployment back to its previous version by moving its alias or pinned number."""
+        """Rolls back a deployment by reverting its alias or pinned version."""
         stored = self.catalog.get("Deployment", name)
         progress = progress_of(stored.status)
         spec = DeploymentSpec.model_validate(stored.resource.spec)
         last_good = progress.previous if progress.target == progress.serving else progress.serving
         if last_good is None or progress.target is None:
-            raise Conflict(f"Deployment/{name} has served no other version", "Nothing was changed.")
+            raise Conflict(f"Deployment/{name} has no previous version", "Nothing was changed.")
         result: UndoneRollout = {"from": progress.target.version, "to": last_good.version}
         audit_data = {"order": "undo", "reason": reason}
         self.catalog.order("Deployment", name, lambda status, _: status, actor, audit_data)
@@ -183,9 +183,9 @@ class ControlService:
             move = (spec.family, spec.reference, last_good.version, progress.target.version)
             self.gallery.move_alias(*move, actor=actor, reason=reason)
         else:
-            pinned = {**stored.resource.spec, "version": last_good.version}
-            changed = replace(stored.resource, spec=pinned)
-            self.catalog.write([Put(changed, stored.version)], actor, reason)
+            pinned_spec = {**stored.resource.spec, "version": last_good.version}
+            new_resource = replace(stored.resource, spec=pinned_spec)
+            self.catalog.write([Put(new_resource, stored.version)], actor, reason)
         return result
 
     def end_experiment(
@@ -224,12 +224,12 @@ class ControlService:
     def record_run(
         self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any], project: str = ""
     ) -> ResourceDocument:
-        """Writes a run with its status."""
+        """Creates or updates a training run and its status."""
         with self._recording_run:
             return document_of(save_run(self.catalog, name, spec, status_from(status), project))
 
     def accept_run(self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any]) -> None:
-        """Writes a run whose job was just submitted, unless the job has done so already."""
+        """Records a newly submitted run, unless its job has already recorded it."""
         with self._recording_run:
             if self.catalog.find("Run", name) is None:
                 save_run(self.catalog, name, spec, status_from(status))
@@ -239,12 +239,14 @@ class ControlService:
     ) -> ResourceDocument:
         """Saves the result of a monitor's latest check.
 
-        ``rules`` maps each of the monitor's rules to whether it acted and why.
+        ``rules`` maps each of the monitor's rules to a (triggered, reason) pair.
         """
         before, latest = self.catalog.get("Monitor", name), status_from(status)
-        dated = tuple(each.since(before.status, latest.detail["at"]) for each in latest.conditions)
+        timestamped = tuple(
+            each.since(before.status, latest.detail["at"]) for each in latest.conditions
+        )
         detail = {**before.status.detail, **latest.detail}
-        new_status = Status(before.generation, latest.phase, dated, detail)
+        new_status = Status(before.generation, latest.phase, timestamped, detail)
         for rule, (acted, reason) in (rules or {}).items():
             stored = self.catalog.find("Rule", rule)
             if stored is None:
@@ -266,5 +268,5 @@ class ControlService:
 
 
 def apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> dict[str, Any]:
-    """The arguments of ``plan`` and ``apply``."""
+    """Serializes the arguments for the ``plan`` and ``apply`` commands."""
     return {"resources": [resource_data(resource) for resource in resources], "whole": list(whole)}

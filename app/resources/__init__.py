@@ -1,1 +1,1 @@
-"""Applied resources: ``tondo get``, ``describe``, ``why``, ``wait`` and ``delete``."""
+"""Resource management: ``tondo get``, ``describe``, ``why``, ``wait`` and ``delete``."""

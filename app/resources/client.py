@@ -1,4 +1,4 @@
-"""The Python API for applied resources."""
+"""Python API methods for listing, inspecting and deleting resources."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ _PAGE_SIZE = 10_000
 
 
 class ResourceMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for applied resources."""
+    """Resource management methods shared by ``Store`` and ``Remote``."""
 
     def resources(self, kind: str) -> Listing[ResourceDocument]:
         """Lists the resources of one kind, with their metadata, spec and status.
 
         Args:
-            kind: The resource kind, such as ``"Deployment"``. Case and plural are ignored.
+            kind: The resource kind, such as ``"Deployment"``. Case-insensitive; may be plural.
         """
         rows: list[ResourceDocument] = []
         while True:
-            last = str(rows[-1]["metadata"]["name"]) if rows else ""
-            page = self._do(operations.list_resources, kind=kind, after=last, limit=_PAGE_SIZE)
+            cursor = str(rows[-1]["metadata"]["name"]) if rows else ""
+            page = self._do(operations.list_resources, kind=kind, after=cursor, limit=_PAGE_SIZE)
             rows += page
             if len(page) < _PAGE_SIZE:
                 return Listing(rows)
@@ -60,6 +60,6 @@ class ResourceMethods(OperationClient):
             kind: The resource kind, such as ``"Deployment"``.
             name: The resource name.
         """
-        deleted = as_result(self._do(operations.delete, kind=kind, name=name))
-        for warning in deleted.get("warnings", ()) if has_notes.get() else ():
+        result = as_result(self._do(operations.delete, kind=kind, name=name))
+        for warning in result.get("warnings", ()) if has_notes.get() else ():
             note(f"warning: {warning}")

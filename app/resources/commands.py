@@ -1,4 +1,4 @@
-"""``tondo get, describe, delete, wait, why``."""
+"""The ``tondo get``, ``describe``, ``delete``, ``wait`` and ``why`` commands."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def get(
     name: Annotated[str | None, typer.Argument(help="Show only this resource.")] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """List the resources of a kind, or get one."""
+    """List resources of a kind, or show one by name."""
     with usage():
         canonical_kind = kind_of(kind)
     documents = (
@@ -102,7 +102,7 @@ def wait(
         str,
         typer.Option("--for", metavar="CONDITION", help="A phase or condition: Ready, Deleted, …"),
     ],
-    timeout: Annotated[float, typer.Option(min=0, help="How many seconds to wait.")] = 60.0,
+    timeout: Annotated[float, typer.Option(min=0, help="The timeout in seconds.")] = 60.0,
 ) -> None:
     """Wait until a resource reaches a phase or condition."""
     from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
@@ -110,8 +110,8 @@ def wait(
     kind, name = parse_address(address)
     fetch = partial(current_client().resource, kind, name)
     if condition.lower() == DELETED:
-        rows = current_client().status if kind == "Deployment" else list
-        wait_until_deleted(fetch, rows, timeout)
+        fetch_status = current_client().status if kind == "Deployment" else list
+        wait_until_deleted(fetch, fetch_status, timeout)
     else:
         wait_for(fetch, condition, timeout)
     say(f"{kind}/{name} is {condition}")
@@ -121,18 +121,18 @@ def why(address: Address, output: OutputOption = Output.table) -> None:
     """Explain the state of a resource."""
     kind, name = parse_address(address)
     resource = current_client().resource(kind, name)
-    latest = resource["events"][-10:]
+    recent_events = resource["events"][-10:]
     data: ResourceExplanation = {
         "kind": kind,
         "name": name,
         "status": resource["status"],
-        "events": latest,
+        "events": recent_events,
     }
     show_one(data, output, lambda: _why_text(data))
 
 
 def _document(resource: ResourceDetails) -> ResourceDocument:
-    """A resource without its history."""
+    """Returns the resource document without its event history."""
     return {
         "apiVersion": resource["apiVersion"],
         "kind": resource["kind"],

@@ -78,8 +78,8 @@ def _document_for_caller(
     """Builds a resource's document for a caller. Quota usage covers only visible projects."""
     if stored.resource.kind == "Quota":
         quota = with_usage(platform, stored)
-        used = filter_visible(quota.status.detail["used"], who, lambda row: row["project"])
-        status = replace(quota.status, detail={**quota.status.detail, "used": used})
+        usage = filter_visible(quota.status.detail["used"], who, lambda row: row["project"])
+        status = replace(quota.status, detail={**quota.status.detail, "used": usage})
         return document_of(replace(quota, status=status))
     document = document_of(current_state(platform, stored))
     for condition in document["status"]["conditions"]:
@@ -112,7 +112,10 @@ def _deletion_warnings(platform: Platform, source: Resource) -> list[str]:
 
 
 def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resource) -> None:
-    """Raises Conflict if a hidden resource needs this one; the control plane would name it."""
+    """Raises Conflict if a resource that the caller cannot see depends on ``resource``.
+
+    This runs before the control plane's own check, whose error would reveal the dependent's name.
+    """
     if who.may(Role.VIEWER, EVERYWHERE):
         return
     with platform.catalog() as catalog:
@@ -128,10 +131,10 @@ def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resou
 
 
 def visible_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
-    """Returns the events after the last event from a project that is hidden from the caller."""
-    latest: list[ResourceEvent] = []
+    """Returns a resource's events since it last belonged to a project hidden from the caller."""
+    visible: list[ResourceEvent] = []
     for event in events:
-        latest.append(event)
+        visible.append(event)
         if "project" in event and not who.may(Role.VIEWER, event["project"]):
-            latest.clear()
-    return latest
+            visible.clear()
+    return visible

@@ -1,4 +1,4 @@
-"""Results of the operations on applied resources."""
+"""Response types for resource operations."""
 
 from typing_extensions import TypedDict
 
@@ -6,13 +6,13 @@ from tondo.app.catalog.results import ResourceDocument, ResourceEvent, ResourceS
 
 
 class ResourceDetails(ResourceDocument):
-    """A resource with its history, oldest first."""
+    """A resource document with its events in chronological order."""
 
     events: list[ResourceEvent]
 
 
 class ResourceExplanation(TypedDict):
-    """The status of a resource and its latest events, as ``tondo why`` shows them."""
+    """The output of ``tondo why``: a resource's status and most recent events."""
 
     kind: str
     name: str

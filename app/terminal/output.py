@@ -1,4 +1,4 @@
-"""Prints command output: tables for people, stable JSON and YAML for scripts."""
+"""Prints command output as human-readable tables or as stable JSON or YAML."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Columns = Mapping[str, Callable[[Row], Any]]
 
 
 class Output(StrEnum):
-    """The output formats of every listing."""
+    """The formats accepted by ``--output``."""
 
     table = "table"
     json = "json"
@@ -32,7 +32,7 @@ OutputOption = Annotated[Output, typer.Option("--output", "-o", help="The output
 
 
 def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, none: str) -> None:
-    """Prints a listing, or the text ``none`` if it is empty."""
+    """Prints rows in the chosen format. An empty table prints the ``none`` message instead."""
     if output is not Output.table:
         _show_data(list(rows), output)
     elif not rows:
@@ -42,7 +42,7 @@ def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, non
 
 
 def show_one(data: Any, output: Output, text: Callable[[], str]) -> None:
-    """Prints one result, as text or as data."""
+    """Prints a single result as JSON or YAML, or prints ``text()`` for the table format."""
     if output is Output.table:
         say(text())
     else:
@@ -50,17 +50,17 @@ def show_one(data: Any, output: Output, text: Callable[[], str]) -> None:
 
 
 def say(text: str) -> None:
-    """Prints a line for people on standard output."""
+    """Prints a message to stdout, escaping control characters."""
     typer.echo(escape_controls(text))
 
 
 def note(text: str) -> None:
-    """Prints a line for people on standard error, which scripts do not parse."""
+    """Prints a message to stderr, so that it does not mix with machine-readable output."""
     typer.echo(escape_controls(text), err=True)
 
 
 def confirm(question: str) -> None:
-    """Asks on standard error and reads the answer; raises typer.Abort for anything but a yes."""
+    """Prompts for confirmation on stderr. Raises typer.Abort unless the user answers yes."""
     if not is_confirmed(question):
         raise typer.Abort
 
@@ -86,7 +86,7 @@ def escape_nested(data: Any) -> Any:
 
 
 def format_count(number: int, noun: str) -> str:
-    """A count with its noun: ``1 row``, ``2 rows``."""
+    """Formats a count with a pluralized noun, such as ``1 row`` or ``2 rows``."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
@@ -98,7 +98,7 @@ def as_yaml(data: Any) -> str:
 
 
 def as_json(data: Any) -> str:
-    """Data as indented JSON."""
+    """Formats data as indented JSON."""
     options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
     text = orjson.dumps(data, option=options, default=str).decode()
     return _CONTROLS.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
@@ -109,9 +109,9 @@ def plain(data: Any) -> Any:
     return orjson.loads(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
-def format_short_time(moment: str | None) -> str:
-    """An RFC 3339 time in UTC as tables show it, to the second."""
-    return f"{moment[:19].replace('T', ' ')}Z" if moment else "-"
+def format_short_time(timestamp: str | None) -> str:
+    """Shortens an RFC 3339 UTC timestamp to whole seconds for display. None becomes "-"."""
+    return f"{timestamp[:19].replace('T', ' ')}Z" if timestamp else "-"
 
 
 def _show_data(data: Any, output: Output) -> None:
@@ -119,7 +119,7 @@ def _show_data(data: Any, output: Output) -> None:
 
 
 def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
-    cells = [[escape_controls(cell(read(row))) for read in columns.values()] for row in rows]
+    cells = [[escape_controls(cell(getter(row))) for getter in columns.values()] for row in rows]
     if sys.stdout.isatty() and len(cells) <= _MAX_RICH_ROWS:
         _show_rich(list(columns), cells)
         return
@@ -142,9 +142,9 @@ def _show_rich(headers: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
     from rich.table import Table
 
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0))
-    for number, header in enumerate(headers):
-        # The first column is what people copy into the next command: it is never cut or wrapped.
-        table.add_column(header, no_wrap=number == 0, overflow="fold", min_width=len(header))
+    for index, header in enumerate(headers):
+        # Never wrap the first column, because users copy its values into other commands.
+        table.add_column(header, no_wrap=index == 0, overflow="fold", min_width=len(header))
     for row in cells:
         table.add_row(*row)
     Console(highlight=False, markup=False).print(table)

@@ -16,10 +16,10 @@ _MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION = 10.0, 0.05
 
 @contextmanager
 def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]:
-    """Yields a progress callback that draws a bar if standard error is a terminal.
+    """Yields a progress callback that draws a progress bar if stderr is a terminal.
 
-    Otherwise it prints nothing or, with ``in_logs``, a line for each step and a few during long
-    ones.
+    Without a terminal, the callback is silent unless ``in_logs`` is set. In that case it logs each
+    new step, with periodic updates during long steps.
     """
     if not sys.stderr.isatty():
         yield ProgressLogger(title) if in_logs else no_progress
@@ -27,19 +27,17 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]
     from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
-    left = TextColumn("{task.fields[left]}", markup=False)
-    columns = (SpinnerColumn(), TextColumn("{task.description}", markup=False), BarColumn(), left)
+    eta = TextColumn("{task.fields[left]}", markup=False)
+    columns = (SpinnerColumn(), TextColumn("{task.description}", markup=False), BarColumn(), eta)
     with Progress(
         *columns, TimeElapsedColumn(), console=Console(stderr=True), transient=True
     ) as bar:
-        task, pace = bar.add_task(title, total=None, left=""), EtaEstimator()
+        task, estimate_eta = bar.add_task(title, total=None, left=""), EtaEstimator()
 
         def advance(what: str, done: int, total: int) -> None:
-            left = pace(what, done, total)
+            eta = estimate_eta(what, done, total)
             description = escape_controls(f"{title}: {what}")
-            bar.update(
-                task, description=description, completed=done, total=total or None, left=left
-            )
+            bar.update(task, description=description, completed=done, total=total or None, left=eta)
 
         yield advance
 
@@ -56,7 +54,7 @@ class EtaEstimator:
         self._step, self._since, self._first = "", 0.0, 0
 
     def __call__(self, what: str, done: int, total: int) -> str:
-        """Text such as ``25 of 300, 40 s left``; empty if the total is not known."""
+        """Returns text such as ``25 of 300, 40 s left``, or "" if the total is unknown."""
         step = _step_of(what)
         if step != self._step:
             self._step, self._first = step, 0
@@ -72,7 +70,7 @@ class EtaEstimator:
 
 
 class ProgressLogger:
-    """Prints progress for a log, without control characters; ``clock`` returns seconds."""
+    """A progress callback that prints plain log lines. ``clock`` returns the time in seconds."""
 
     def __init__(self, title: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._title, self._clock, self._pace = title, clock, EtaEstimator(clock)
@@ -81,14 +79,14 @@ class ProgressLogger:
 
     def __call__(self, what: str, done: int, total: int) -> None:
         """Prints a line for each new step, and rate-limited updates within a step."""
-        left, now, step = self._pace(what, done, total), self._clock(), _step_of(what)
+        eta, now, step = self._pace(what, done, total), self._clock(), _step_of(what)
         update = (what, done, total)
         if step != self._step:
             self._step, self._started_at = step, now
         elif update == self._last_update or now < self._printed_at + self._log_interval(now):
             return
         self._printed_at, self._last_update = now, update
-        text = escape_controls(f"{self._title}: {what}{f' ({left})' if left else ''}")
+        text = escape_controls(f"{self._title}: {what}{f' ({eta})' if eta else ''}")
         print(text, file=sys.stderr, flush=True)
 
     def _log_interval(self, now: float) -> float:

@@ -1,4 +1,4 @@
-"""Finds options that take one value but are given several; the parser keeps only the last."""
+"""Detects repeated single-value options, for which the parser silently uses the last value."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def repeated_option_warnings(command: Any, arguments: Sequence[str]) -> Iterator
     remaining = list(arguments)
     while remaining and remaining[0] in getattr(command, "commands", {}):
         command = command.commands[remaining.pop(0)]
-    # Resilient parsing leaves errors to the real run.
+    # Ignore parse errors here. They are reported when the command runs.
     context = typer.Context(command, resilient_parsing=True)
     _, _, parameters = command.make_parser(context).parse_args(remaining)
     for option, count in Counter(parameters).items():
@@ -22,4 +22,4 @@ def repeated_option_warnings(command: Any, arguments: Sequence[str]) -> Iterator
             name = max(option.opts, key=len)
             takes_list = "," in (option.metavar or "") or name == "--features"
             hint = " Separate several values with commas." if takes_list else ""
-            yield f"{name} is given {count} times, and only the last one counts.{hint}"
+            yield f"{name} was passed {count} times; only the last value is used.{hint}"

@@ -18,7 +18,7 @@ def with_options(argument: str, options: Mapping[str, Any]) -> Callable[[Command
 
     def decorate(command: Command) -> Command:
         signature = inspect.signature(command, eval_str=True)
-        parameters = [part for name, part in signature.parameters.items() if name != argument]
+        parameters = [param for name, param in signature.parameters.items() if name != argument]
         parameters += [
             inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=option)
             for name, option in options.items()
@@ -30,9 +30,9 @@ def with_options(argument: str, options: Mapping[str, Any]) -> Callable[[Command
             command(**values, **{argument: {n: v for n, v in shared.items() if v is not None}})
 
         run.__signature__ = signature.replace(  # type: ignore[attr-defined]
-            parameters=[part.replace(kind=inspect.Parameter.KEYWORD_ONLY) for part in parameters]
+            parameters=[param.replace(kind=inspect.Parameter.KEYWORD_ONLY) for param in parameters]
         )
-        run.__annotations__ = {part.name: part.annotation for part in parameters}
+        run.__annotations__ = {param.name: param.annotation for param in parameters}
         return run
 
     return decorate
@@ -50,16 +50,17 @@ reads_files = with_options(
             "The time zone of naive timestamps, or the unit of numeric ones: s, ms, us.", "ZONE"
         ),
         "dates": _file_format_option(
-            "How to read 01/02/25: day-first, month-first or year-first.", "ORDER"
+            "The field order in dates such as 01/02/25: day-first, month-first or year-first.",
+            "ORDER",
         ),
         "decimal": _file_format_option("The decimal separator: . or ,", "CHAR"),
         "encoding": _file_format_option("The encoding of a text file, such as cp1252.", "NAME"),
         "sheet": _file_format_option("The workbook sheet to read.", "NAME"),
     },
 )
-"""Adds the options for the format of files."""
+"""A decorator that adds the file format options to a command."""
 
 ProjectOption = Annotated[
     Path | None,
-    typer.Option("--project", help="Use the definitions in this directory, not the applied ones."),
+    typer.Option("--project", help="Read definitions from this directory instead of the catalog."),
 ]

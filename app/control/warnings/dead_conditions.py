@@ -21,20 +21,23 @@ CALENDAR_PARTS = {
 }
 _ORDERINGS = ("lt", "le", "gt", "ge")
 _Outcome = tuple[Expr, bool]
-"""A condition, and the result that it should have."""
+"""A condition and its required truth value."""
 
 
 def dead_conditions(expr: Expr) -> Iterator[str]:
-    """Yields warnings for the innermost constant conditions, worded to follow a feature name."""
+    """Yields a warning for each innermost condition that is always true or always false.
+
+    The caller prepends the feature name to each warning.
+    """
     if not isinstance(expr, Call):
         return
-    if inner := [text for arg in expr.args for text in dead_conditions(arg)]:
-        yield from inner
+    if nested_warnings := [text for arg in expr.args for text in dead_conditions(arg)]:
+        yield from nested_warnings
     elif expr.op == "and" and not is_satisfiable([(expr, True)]):
         yield (
             f"has the condition {format_feature(expr)}, which is never true: & and a "
             "second where() "
-            "require both parts. For either of them, use | or is_in([…])."
+            "require both conditions. To match either condition, use | or is_in([…])."
         )
     elif expr.op == "or" and not is_satisfiable([(expr, False)]):
         yield (
@@ -53,30 +56,32 @@ def dead_conditions(expr: Expr) -> Iterator[str]:
 
 
 def _unreachable_cases(choice: Expr) -> Iterator[str]:
-    earlier: list[_Outcome] = []
+    earlier_cases: list[_Outcome] = []
     while isinstance(choice, Call) and choice.op == "if":
         condition, _, choice = choice.args
         if is_satisfiable([(condition, True)]) and not is_satisfiable(
-            [*earlier, (condition, True)]
+            [*earlier_cases, (condition, True)]
         ):
             yield (
                 f"never reaches the case {format_feature(condition)}, because the first "
                 "true condition "
                 "wins. Put the narrower condition first."
             )
-        if len(condition.names()) == 1:  # with more, it may be null rather than false
-            earlier.append((condition, False))
+        if len(condition.names()) == 1:  # with several inputs, it may be null rather than false
+            earlier_cases.append((condition, False))
 
 
 def is_satisfiable(outcomes: Iterable[_Outcome]) -> bool:
     """Whether some non-NaN input can produce all these outcomes. Returns True if unsure."""
     by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
-    for call, result in (test for outcome in outcomes for test in _required_tests(*outcome)):
+    for call, result in (
+        constraint for outcome in outcomes for constraint in _required_tests(*outcome)
+    ):
         subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
         if len(subjects) == 1:
-            _, tests = by_subject.setdefault(structure(subjects[0]), (subjects[0], []))
-            tests.append((call, result))
-    return all(_has_solution(subject, tests) for subject, tests in by_subject.values())
+            _, constraints = by_subject.setdefault(structure(subjects[0]), (subjects[0], []))
+            constraints.append((call, result))
+    return all(_has_solution(subject, constraints) for subject, constraints in by_subject.values())
 
 
 def _required_tests(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
@@ -92,12 +97,12 @@ def _required_tests(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
         yield expr, result
 
 
-def _has_solution(subject: Expr, tests: Sequence[tuple[Call, bool]]) -> bool:
-    """Whether some value of ``subject`` satisfies all tests.
+def _has_solution(subject: Expr, constraints: Sequence[tuple[Call, bool]]) -> bool:
+    """Returns whether any value of ``subject`` satisfies all the comparisons.
 
     Results only change at the constants, so it is enough to try them and their neighbors.
     """
-    literals = [arg for call, _ in tests for arg in call.args if isinstance(arg, Lit)]
+    literals = [arg for call, _ in constraints for arg in call.args if isinstance(arg, Lit)]
     constants: list[Any] = [each.value for each in literals]
     values: Sequence[Any]
     if len({getattr(each, "unit", None) for each in literals if each.value}) > 1:
@@ -105,11 +110,13 @@ def _has_solution(subject: Expr, tests: Sequence[tuple[Call, bool]]) -> bool:
     if all(isinstance(each, str) for each in constants):
         values = ["", *constants, *(f"{each}\0" for each in constants)]
     elif all(isinstance(each, int | float) and abs(each) < 2**53 for each in constants):
-        above = (math.nextafter(each, math.inf) for each in constants)
-        values = _range_of(subject) or [-math.inf, *constants, *above]
+        next_values = (math.nextafter(each, math.inf) for each in constants)
+        values = _range_of(subject) or [-math.inf, *constants, *next_values]
     else:
         return True
-    return any(all(_evaluate(call, value) == result for call, result in tests) for value in values)
+    return any(
+        all(_evaluate(call, value) == result for call, result in constraints) for value in values
+    )
 
 
 def _evaluate(call: Call, value: Any) -> bool:

@@ -23,7 +23,7 @@ _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 
 def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
-    """The warnings about the views and sources among the resources."""
+    """Yields warnings about likely mistakes in the resources' feature definitions."""
     for resource in resources:
         definition = resource.definition
         if isinstance(definition, FeatureView | RequestView):
@@ -53,38 +53,38 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
 
 
 def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
-    """Warns about column names in then() or otherwise(), which are literals, unlike in Polars."""
+    """Warns if then() or otherwise() gets a column name, which is treated as a string literal."""
     columns = view.source.schema or {}
     for name, feature in view.aggregations.items():
         nodes = (node for expr in feature.expressions() for node in walk(expr))
         choices = (node for node in nodes if isinstance(node, Call) and node.op == "if")
         values = (arg.value for each in choices for arg in each.args[1:] if isinstance(arg, Lit))
         for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
-            yield f"{name} returns the literal {text!r}. For the column, write col({text!r})."
+            yield f"{name} returns the literal {text!r}. To read the column, use col({text!r})."
 
 
 def _option_problems(definition: object) -> Iterator[str]:
-    for option, need in _ignored_options(definition):
-        yield f"{option} has no effect without {need}. Add that, or remove {option}."
+    for option, prerequisite in _ignored_options(definition):
+        yield f"{option} has no effect without {prerequisite}. Set both, or remove {option}."
     if isinstance(definition, FeatureView) and (ttl := definition.ttl) is not None:
         windows = [each.window or 0 for each in definition.aggregations.values()]
         if windows and all(windows) and ttl < max(windows):
             yield (
-                f"ttl={duration(ttl)} has no effect: it only limits features without a window. "
-                "Shorten the windows, or remove it."
+                f"ttl={duration(ttl)} has no effect: it only applies to unwindowed features. "
+                "Shorten the windows, or remove ttl=."
             )
     if isinstance(definition, Source) and isinstance(expect := definition.expect, Expect):
         if expect.keep and expect.keep != 1:
             yield (
-                f"Expect(keep={expect.keep!r}) is read as True, so rows that break a rule still "
-                "count. Write True or False."
+                f"Expect(keep={expect.keep!r}) is read as True, so rows that violate a rule are "
+                "still included. Pass True or False."
             )
         for name, rule in expect.rows.items():
             yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
 
 
 def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
-    """The options that are set but have no effect, each with what it would need."""
+    """Yields (option, missing prerequisite) for each option that is set but has no effect."""
     if isinstance(definition, FeatureView):
         if definition.hop and not any(each.window for each in definition.aggregations.values()):
             yield "hop=", "a window, such as .over(days(7))"
@@ -101,11 +101,11 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
 
 
 def feature_problems(feature: Feature) -> Iterator[str]:
-    """Yields warnings about a feature or expression, worded to follow its name."""
+    """Yields warnings about a feature or expression. The caller prepends the feature name."""
     if _is_python_test(feature):
         yield (
             "is computed from a constant. Python evaluates `is None` and `isinstance` itself, "
-            "without the data: write is_null() or is_not_null()."
+            "before any data is read. Use is_null() or is_not_null()."
         )
     if isinstance(feature, Aggregation):
         if (
@@ -126,7 +126,7 @@ def feature_problems(feature: Feature) -> Iterator[str]:
 
 
 def _is_python_test(feature: Feature) -> bool:
-    """Whether a feature is a constant that Python computed, as from ``col("x") is None``."""
+    """Returns whether Python reduced the feature to a constant, as in ``col("x") is None``."""
     value = feature.of if isinstance(feature, Aggregation) else feature
     while isinstance(value, Call) and value.op == "cast":
         value = value.args[0]
@@ -134,7 +134,7 @@ def _is_python_test(feature: Feature) -> bool:
         return False
     if not isinstance(feature, Aggregation):
         return value.dtype == "bool"
-    # last(True) says that there was an event, and sum(1) counts them.
+    # Some constants are intentional: last(True) flags any event, and sum(1) counts events.
     is_count = value.dtype == "bool" and feature.kind in ("count", "sum")
     return is_count or value.value == 0 or feature.kind == "mean"
 
@@ -153,17 +153,17 @@ def _node_problems(node: Expr) -> Iterator[str]:
         return
     if node.op in ("contains", "starts_with", "ends_with") and _PATTERN.search(str(node.params[0])):
         yield (
-            f"looks for the exact text {node.params[0]!r}: {node.op}() takes no pattern. For "
-            "alternatives, combine several conditions with |."
+            f"looks for the exact text {node.params[0]!r}: {node.op}() does not support patterns. "
+            "To match alternatives, combine several conditions with |."
         )
     constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
     if node.op in _COMPARISONS and any(isinstance(c, float) and math.isnan(c) for c in constants):
         yield (
-            "compares with NaN, which equals nothing. Use is_null() for missing values, and "
-            "x != x for NaN."
+            "compares with NaN, which never equals any value. Use is_null() for missing values, "
+            "and x != x for NaN."
         )
     if node.op in _NULL_PROPAGATING_OPS and None in constants:
-        yield "computes with None, which always gives null. To test for null, use is_null()."
+        yield "operates on None, so the result is always null. To test for null, use is_null()."
     conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
     for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
         yield (

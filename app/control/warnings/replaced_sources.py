@@ -12,7 +12,7 @@ from tondo.features.durations import FOREVER, duration
 
 
 def successor_warnings(
-    before: Sequence[Resource], after: Sequence[Resource], filled_tables: Collection[str]
+    before: Sequence[Resource], after: Sequence[Resource], nonempty_tables: Collection[str]
 ) -> Iterator[str]:
     """Warns when a replacement source interprets the stored rows differently."""
     old, new = _sources(before), _sources(after)
@@ -24,24 +24,24 @@ def successor_warnings(
     }
     for old_name, new_name in sorted(pairs | {*_source_switches(before, after)}):
         source, successor = old.get(old_name), new.get(new_name)
-        if source and successor and (source.at or source.table in filled_tables):
+        if source and successor and (source.at or source.table in nonempty_tables):
             for note in reinterpretations(source, successor):
-                if "keep=" not in note:  # that depends on all sources of the table
+                if "keep=" not in note:  # retention_warnings covers retention changes
                     yield f"Source/{new_name} replaces {old_name}, and {note}."
 
 
 def retention_warnings(
-    before: Sequence[Resource], after: Sequence[Resource], filled_tables: Iterable[str]
+    before: Sequence[Resource], after: Sequence[Resource], nonempty_tables: Iterable[str]
 ) -> Iterator[str]:
-    """Warnings for tables that lose old rows, although no source has shortened its ``keep``."""
+    """Warns when adding, moving or removing a source shortens a table's retention period."""
     old, new = _sources(before), _sources(after)
     changed = [name for name in {*old, *new} if old.get(name) != new.get(name)]
     tables = {sources[name].table for sources in (old, new) for name in changed if name in sources}
     for name in old.keys() & new.keys():
         is_shorter = (new[name].keep or FOREVER) < (old[name].keep or FOREVER)
         if is_shorter and old[name].table == new[name].table:
-            tables.discard(new[name].table)  # the plan lists that as a consequence
-    for table in sorted(tables.intersection(filled_tables)):
+            tables.discard(new[name].table)  # already reported as a consequence in the plan
+    for table in sorted(tables.intersection(nonempty_tables)):
         if (retention := _retention(table, new.values())) < _retention(table, old.values()):
             yield (
                 f"The next maintenance deletes the rows of {table} that are older than "
@@ -69,7 +69,10 @@ def _source_switches(
 
 
 def _retention(table: str, sources: Iterable[Source]) -> int:
-    """Returns a table's retention: forever if it has no source or their event times differ."""
+    """Returns a table's retention period, which is the longest ``keep`` of its sources.
+
+    Retention is unlimited if the table has no sources or they use different event time columns.
+    """
     readers = [source for source in sources if source.table == table]
     if len({source.event_time for source in readers}) != 1:
         return FOREVER

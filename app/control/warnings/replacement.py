@@ -1,4 +1,4 @@
-"""Warns when a model version replaces a version that its gates never compared it with."""
+"""Warns when a model version replaces another version without a gate comparison."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ def replacement_warning(version: ModelVersion, replaced: ModelVersion) -> str:
     if version.target and replaced.target and version.target != replaced.target:
         return (
             f"{version.name} predicts {version.target}, but {replaced.name}, which it replaces, "
-            f"predicts {replaced.target}. Unless these mean the same, their scores are not "
+            f"predicts {replaced.target}. Unless the targets are equivalent, the scores are not "
             "comparable, and callers will get predictions with a new meaning."
         )
     if replaced.version in version.lineage.parents or version.version in replaced.lineage.parents:
         return ""
-    ours, theirs = (
+    new_score, old_score = (
         "no score" if each.primary is None else f"{each.primary_metric} {score_text(each.primary)}"
         for each in (version, replaced)
     )
     return (
-        f"{version.name} ({ours}) was never compared with {replaced.name} ({theirs}), which it "
-        "replaces. Each score is from that version's own test rows. To measure both on the same "
-        f"rows: tondo models compare {version.name} {replaced.name}"
+        f"{version.name} ({new_score}) was never compared with {replaced.name} ({old_score}), "
+        "which it replaces. Each score is from that version's own test set. To evaluate both on "
+        f"the same data, run: tondo models compare {version.name} {replaced.name}"
     )

@@ -9,13 +9,13 @@ from tondo.features.durations import FOREVER, duration
 
 
 def reinterpretations(old: Source, new: Source) -> Iterator[str]:
-    """A note for each changed field that applies to existing rows as well as to new ones."""
+    """Yields a note for each source change that retroactively affects stored rows."""
     if old.table != new.table:
         yield f"the rows in {old.table} no longer count: they are not copied to {new.table}"
         if new.topic and old.stream == new.stream:
             yield (
                 "its dead letters can no longer be replayed; to read the topic from its start, "
-                "give the source a new name too"
+                "also rename the source"
             )
         return
     if {*old.id_columns} != {*new.id_columns}:
@@ -39,21 +39,21 @@ def reinterpretations(old: Source, new: Source) -> Iterator[str]:
     if new.keep is not None and new.keep < (old.keep or FOREVER):
         yield f"keep= applies to stored rows too: those older than {duration(new.keep)} are deleted"
     elif old.keep is not None and old.keep != new.keep:
-        yield f"the change of keep= does not restore rows deleted after {duration(old.keep)}"
+        yield f"changing keep= does not restore rows deleted after {duration(old.keep)}"
     if new.at is not None:
         before, after = old.format.given(), new.format.given()
         for name in (name for name in {**before, **after} if before.get(name) != after.get(name)):
-            yield f"{name}= applies to stored rows too: all of {new.table} is read the new way"
+            yield f"{name}= applies to stored rows too: all of {new.table} will be reparsed"
 
 
 def _duplicates(old: Source, new: Source) -> str:
     before, after = ", ".join(old.id_columns), ", ".join(new.id_columns)
     if not after:
-        return f"copies with the same {before} counted once, and now each of them counts"
-    merged = f"rows with the same {after} now count only once"
+        return f"rows with the same {before} are no longer deduplicated"
+    note = f"rows with the same {after} now count only once"
     if not before:
-        return merged
-    return f"{merged}, and copies that only share their {before} each count"
+        return note
+    return f"{note}, and rows are no longer deduplicated by {before}"
 
 
 def _availability(source: Source) -> str:
@@ -64,6 +64,6 @@ def _availability(source: Source) -> str:
 
 def _late_rows(old: int | None, new: int | None) -> str:
     if new is not None and (old is None or new < old):
-        return f"those that were more than {duration(new)} late no longer count"
+        return f"rows that arrived more than {duration(new)} late are now excluded"
     limit = "" if new is None else f", if they were at most {duration(new)} late"
-    return f"those that were too late now count{limit}"
+    return f"rows that were excluded as late are now included{limit}"

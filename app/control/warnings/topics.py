@@ -1,4 +1,4 @@
-"""Warns about definitions that rely on guarantees which a Kafka topic does not give."""
+"""Warns about definitions that assume ordering or uniqueness that Kafka does not guarantee."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _CHANGE_METADATA_COLUMN = re.compile(r"op|(source\.)?ts_[mun]s|kafka\.(time|offs
 
 
 def topic_warnings(definition: object) -> Iterator[str]:
-    """The warnings for a source that follows a topic, or for a view of one."""
+    """Yields warnings for a Kafka-backed source or a feature view that reads such a source."""
     if isinstance(definition, Source) and definition.topic:
         yield from _event_id_warnings(definition)
     elif isinstance(definition, FeatureView) and definition.source.topic:
@@ -29,7 +29,7 @@ def _event_id_warnings(source: Source) -> Iterator[str]:
             "have the same Kafka key, use partitions=1"
         )
     if "kafka.offset" in ids and "kafka.partition" not in ids:
-        yield f"source {source.name}: partitions share offsets. Add kafka.partition to event_id"
+        yield f"source {source.name}: offsets are per partition. Add kafka.partition to event_id"
     if ids and source.before_image and source.before_image not in ids:
         yield (
             f"source {source.name}: the old and the new row of an update need different ids. For "
@@ -43,19 +43,21 @@ def _before_image_warnings(view: FeatureView) -> Iterator[str]:
     columns = {name for each in aggregations for name in each.columns()}
     if any(each.window for each in aggregations):
         columns.add(view.source.event_time)
-    changing = sorted(filter(_CHANGE_METADATA_COLUMN.fullmatch, columns))
-    if changing and view.source.before_image:
+    metadata_columns = sorted(filter(_CHANGE_METADATA_COLUMN.fullmatch, columns))
+    if metadata_columns and view.source.before_image:
         yield (
-            f"view {view.name} depends on {', '.join(changing)}. An old row gets that from the "
-            "change that removes it, so it cancels the wrong event. Use a column of the table"
+            f"view {view.name} depends on {', '.join(metadata_columns)}. A before image takes this "
+            "metadata from the later change, so it retracts the wrong event. Use a table column"
         )
 
 
 def _ordering_warnings(view: FeatureView) -> Iterator[str]:
-    ordered = [name for name, each in view.aggregations.items() if each.kind in ("first", "last")]
-    if ordered and view.source.sequence is None:
+    order_sensitive = [
+        name for name, each in view.aggregations.items() if each.kind in ("first", "last")
+    ]
+    if order_sensitive and view.source.sequence is None:
         yield (
             f"view {view.name}: messages with the same {view.source.event_time} may be ordered by "
-            f"value, not as in the topic, which affects {', '.join(ordered)}. Add "
+            f"value, not by topic offset, which affects {', '.join(order_sensitive)}. Add "
             f'"kafka.offset": int to the schema of {view.source.name}, and sequence="kafka.offset"'
         )

@@ -41,9 +41,10 @@ _DURATION_FIELDS = ("ttl", "lag", "lateness", "max_staleness")
 
 
 class UnitCheck:
-    """Compares the units in the applied definitions with those in the planned ones.
+    """Detects time unit mistakes in the applied and the planned definitions.
 
-    Earlier releases stored ``days(7)`` as a plain number of µs, even next to seconds.
+    Earlier releases stored ``days(7)`` as plain microseconds, even in expressions measured in
+    seconds.
     """
 
     def __init__(self, before: Sequence[Resource], after: Sequence[Resource]) -> None:
@@ -54,10 +55,10 @@ class UnitCheck:
         self._new, self._old = _Definitions.of(new), _Definitions.of({**new, **self._applied})
 
     def corrects(self, address: str) -> bool:
-        """Whether a view's values change because of its units.
+        """Returns whether unit conversion changes a view's values in this plan.
 
-        Its fingerprint cannot show that if the seconds come from another view, or from a source
-        without a schema.
+        The view's fingerprint misses this change if the unit is inferred from another view or from
+        a schemaless source.
         """
         old, new = self._applied.get(address), self._new.by_address.get(address)
         if not isinstance(old, _View) or not isinstance(new, _View):
@@ -67,7 +68,7 @@ class UnitCheck:
         )
 
     def warnings(self, hidden: Collection[str] = ()) -> Iterator[str]:
-        """The warnings about all definitions, except those with an address in ``hidden``."""
+        """Yields unit warnings for every definition whose address is not in ``hidden``."""
         for address, definition in self._new.by_address.items():
             if address in hidden:
                 continue
@@ -82,20 +83,20 @@ class UnitCheck:
                 if _is_too_short(length):
                     yield (
                         f"{address}: {name} is only {duration(length)}, because a bare number "
-                        "means microseconds. Write it with seconds(), hours() or days()."
+                        "means microseconds. Use seconds(), hours() or days()."
                     )
 
     def expression_warnings(
         self, address: str, expressions: Mapping[str, Expr], columns: Mapping[str, str]
     ) -> Iterator[str]:
-        """The warnings about expressions of a model, over ``columns`` and the planned features."""
+        """Yields unit warnings for a model's expressions over ``columns`` and features."""
         with suppress(DefinitionError):  # training reports expressions that are invalid
-            reads = {read for expr in expressions.values() for read in read_features(expr)}
+            feature_refs = {read for expr in expressions.values() for read in read_features(expr)}
             names = {name for expr in expressions.values() for name in expr.names()}
             outputs = {name.replace("__", ":", 1): name for name in names - {*columns}}
-            measured = {outputs[ref]: q for ref, q in self._new.quantities(outputs).items()}
-            columns = {**dict.fromkeys(measured, ""), **columns}
-            units = Units(columns, self._new.quantities(reads), measured)
+            quantities = {outputs[ref]: q for ref, q in self._new.quantities(outputs).items()}
+            columns = {**dict.fromkeys(quantities, ""), **columns}
+            units = Units(columns, self._new.quantities(feature_refs), quantities)
             units.convert_all(address, expressions, ())
             for name, findings in units.findings.items():
                 yield from _feature_warnings(f"{address}: {name}", Findings(), findings)
@@ -109,20 +110,20 @@ class UnitCheck:
             if is_suspect and unit != 1:
                 yield (
                     f"{address}: the default of {ref} looks like {duration(round(value))} in "
-                    "microseconds. Write it in the feature's unit. A difference of times is in "
+                    "microseconds. Specify it in the feature's unit. Timestamp differences are in "
                     "seconds: days(7) / seconds(1)."
                 )
             elif unit == 1 and value > 1 and value % SECOND:
                 yield (
                     f"{address}: the default of {ref} is {value:,}, but the feature is in "
-                    "microseconds. Write it as a duration, such as days(7)."
+                    "microseconds. Specify a duration, such as days(7)."
                 )
 
 
 def bare_number_warnings(definition: Any) -> Iterator[str]:
     """Warns about durations written as bare numbers that seem to be in the wrong unit.
 
-    Only a newly constructed definition shows this: ``minutes(36)`` is stored as the same number.
+    Call this before serialization, after which bare numbers and durations look the same.
     """
     for name, length in _durations(definition):
         is_window = name not in ("fresh", *_DURATION_FIELDS)
@@ -142,30 +143,30 @@ def _is_too_short(length: int) -> bool:
 
 
 def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Iterator[str]:
-    """The warnings about one feature, with at most one about its constants."""
+    """Yields a feature's unit warnings, including at most one warning about constants."""
     yield from (f"{subject} {warning}" for warning in planned.warnings)
     converted = {each.value for each in planned.constants if isinstance(each, DurationLit)}
-    remaining = [
+    suspect_values = [
         number for number in _bare_numbers(planned.constants) if _looks_like_micros(number)
     ]
-    fixed = [
+    corrected_values = [
         n
         for n in _bare_numbers(applied.constants)
         if n / SECOND in converted or _looks_like_micros(n)
     ]
-    if remaining:
+    if suspect_values:
         yield (
-            f"{subject} combines seconds with {remaining[0]:,.0f}, which looks like "
-            f"{duration(round(remaining[0]))} in microseconds. If so, its values are wrong: write "
-            "a duration such as days(7) or days(1) * 1.5, apply the project, and train its models "
-            "again."
+            f"{subject} combines seconds with {suspect_values[0]:,.0f}, which looks like "
+            f"{duration(round(suspect_values[0]))} in microseconds. If so, its values are wrong: "
+            "use a duration such as days(7) or days(1) * 1.5, apply the project, and retrain the "
+            "affected models."
         )
-    elif fixed:
+    elif corrected_values:
         change = "Correct it, then" if planned.warnings else "This change corrects it;"
         yield (
-            f"{subject}, as applied, combines seconds with {duration(round(fixed[0]))} in "
-            f"microseconds, so its values are wrong. {change} materialize it and train its "
-            "models again."
+            f"{subject}, as applied, combines seconds with {duration(round(corrected_values[0]))} "
+            f"in microseconds, so its values are wrong. {change} materialize it and retrain the "
+            "affected models."
         )
 
 
@@ -181,10 +182,15 @@ def _looks_like_micros(number: float) -> bool:
     """
     if has_lost_its_unit(number):
         return True
-    size = abs(number)
-    is_never = size >= 1e8 and f"{size:.15e}".startswith("1.000000000000000")
-    is_whole_days = size < 1e10 and size % 86_400 == 0 and size % (60 * SECOND) != 0
-    return is_multiple(size, SECOND) and size < 1e16 and not is_never and not is_whole_days
+    magnitude = abs(number)
+    is_sentinel = magnitude >= 1e8 and f"{magnitude:.15e}".startswith("1.000000000000000")
+    is_whole_days = magnitude < 1e10 and magnitude % 86_400 == 0 and magnitude % (60 * SECOND) != 0
+    return (
+        is_multiple(magnitude, SECOND)
+        and magnitude < 1e16
+        and not is_sentinel
+        and not is_whole_days
+    )
 
 
 def _durations(definition: Any) -> Iterator[tuple[str, int]]:
@@ -202,7 +208,7 @@ def _durations(definition: Any) -> Iterator[tuple[str, int]]:
 
 @dataclass(frozen=True, slots=True)
 class _Definitions:
-    """Definitions by address, and views by every name under which request views can read them."""
+    """An index of definitions by address, and of views by full name, short name and role."""
 
     by_address: Mapping[str, Any]
     views: Mapping[str, _View]
@@ -255,20 +261,20 @@ class _Definitions:
         units.convert_all(view.name, view.features, view.evaluation_order())
         return units
 
-    def quantities(self, reads: Collection[str], path: tuple[str, ...] = ()) -> dict[str, Quantity]:
-        """Returns the quantity of each feature in ``reads``, skipping views in ``path``."""
+    def quantities(self, refs: Collection[str], path: tuple[str, ...] = ()) -> dict[str, Quantity]:
+        """Returns the quantity of each feature in ``refs``, skipping views in ``path``."""
         quantities: dict[str, Quantity] = {}
-        for read in reads:
-            address, _, feature = read.rpartition(":")
-            other = self.views.get(address.partition("@")[0])
-            if other is not None and other.name not in path:
-                features = self._units(other, path).features
-                quantities |= {read: features[feature]} if feature in features else {}
+        for ref in refs:
+            address, _, feature = ref.rpartition(":")
+            view = self.views.get(address.partition("@")[0])
+            if view is not None and view.name not in path:
+                features = self._units(view, path).features
+                quantities |= {ref: features[feature]} if feature in features else {}
         return quantities
 
 
 def _source_units(source: Source) -> Units:
-    """Without a schema, only the source's own time columns are known to be times."""
+    """Returns a source's column units. For schemaless sources, only timestamp columns are typed."""
     if source.is_open:
         return Units(dict.fromkeys((source.event_time, source.available_at), "time"))
     return source_units(source)

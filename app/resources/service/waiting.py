@@ -19,7 +19,7 @@ _POLL_SECONDS = 0.5
 def wait_for(
     fetch: Callable[[], ResourceDocument], condition: str, timeout_s: float, *alternatives: str
 ) -> None:
-    """Waits until a resource reaches the phase or condition ``condition``, or an alternative.
+    """Polls until a resource's phase or a true condition matches any of the given names.
 
     ``fetch`` returns the current resource document. Raises Unavailable with the reason on timeout.
     """
@@ -35,21 +35,23 @@ def wait_for(
 
 def wait_until_deleted(
     fetch: Callable[[], ResourceDocument],
-    rows: Callable[[], Iterable[ProcessStatus]],
+    fetch_status: Callable[[], Iterable[ProcessStatus]],
     timeout_s: float,
 ) -> None:
     """Waits until a resource is deleted and, for a deployment, its model has stopped serving.
 
-    ``rows`` returns the ``tondo status`` rows for a deployment, and no rows for other kinds. If the
-    deployment is already gone, its model is unknown, so this waits for all models without a
-    deployment to stop. Raises Unavailable on timeout.
+    ``fetch_status`` returns the ``tondo status`` rows for a deployment, and no rows for other
+    kinds. If the deployment was already deleted, its model is unknown, so this waits for all
+    orphaned models to stop. Raises Unavailable on timeout.
     """
     deadline, model = time.monotonic() + timeout_s, ""
     while True:
         try:
             resource = fetch()
         except NotFound:
-            remaining = [row["process"] for row in rows() if is_leaving(row["process"], model)]
+            remaining = [
+                row["process"] for row in fetch_status() if is_leaving(row["process"], model)
+            ]
             if not remaining:
                 return
             message = f"{remaining[0]} is still serving after {timeout_s:g} s"
