@@ -25,10 +25,13 @@ else:
 
 
 class DiagnosticMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for the platform's status, logs and SLOs."""
+    """Status, log and SLO methods shared by ``Store`` and ``Remote``."""
 
     def status(self) -> Listing[ProcessStatus]:
-        """Returns each process's and deployment's desired and actual state, and why they differ."""
+        """Returns the desired and actual state of each process and deployment.
+
+        Where the two differ, the row includes the reason.
+        """
         return Listing(self._do(status_operations.status))
 
     def overview(self) -> PlatformOverview:

@@ -1,1 +1,1 @@
-"""An installation: its settings, its home, and the choice of its stores."""
+"""Installation settings, the home directory layout and storage backend selection."""

@@ -11,17 +11,17 @@ CACHE = "tondo:cache"
 
 
 def stream_actor(stream: str, partition: int) -> str:
-    """The name of the actor of one log partition."""
+    """Returns the name of the worker actor for a stream partition."""
     return f"{STREAM}:{stream}:{partition}"
 
 
 def stream_actors(source: Source) -> list[str]:
-    """The names of the actors of a source's log partitions; none without a stream."""
+    """Returns a source's stream worker names, or an empty list if it is a batch source."""
     if source.stream is None:
         return []
-    return [stream_actor(source.stream, number) for number in range(source.partitions)]
+    return [stream_actor(source.stream, partition) for partition in range(source.partitions)]
 
 
 def cache_actors(count: int) -> tuple[str, ...]:
-    """The names of the feature-cache actors."""
-    return tuple(f"{CACHE}:{number}" for number in range(count))
+    """Returns the names of the feature cache actors."""
+    return tuple(f"{CACHE}:{index}" for index in range(count))

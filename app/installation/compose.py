@@ -1,4 +1,4 @@
-"""Chooses the implementation of every port from the settings."""
+"""The composition root, which builds the configured implementation of each store."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ if TYPE_CHECKING:
 _EXCHANGE = "exchange"
 """The object storage folder for temporary files that running tasks exchange."""
 _BREAKER_FAILURES = 3
-"""Consecutive failures of the online store after which its circuit opens."""
+"""The number of consecutive online store failures that opens the circuit breaker."""
 _BREAKER_GRACE_US = 20 * MILLISECOND
-"""How long failed calls may take before the circuit opens; healthy ones take a fraction of it."""
+"""The time that failing calls may consume before the circuit breaker opens."""
 _COPY_INTERVAL_S = 300
 _READ_TIMEOUTS_S = (0.35, 0.09, 0.035)
 """Timeouts for requests with a deadline of 1 s, 250 ms or 100 ms."""
@@ -101,7 +101,7 @@ class Platform:
         return Path(self.settings.ray.temp_dir or "/tmp/ray")
 
     def cluster(self) -> Cluster | None:
-        """The running cluster of this home, if any."""
+        """Returns the installation's running cluster, or None if the platform is down."""
         return running_cluster(self.home.cluster)
 
     @property
@@ -112,7 +112,7 @@ class Platform:
 
     @property
     def has_lake(self) -> bool:
-        """Whether there may be tables; opening a lake would create its catalog."""
+        """Whether a lake may exist. Unlike ``lake()``, this does not create one."""
         return bool(self.settings.state.url) or self.home.lake.exists()
 
     def lake(self) -> MaintainedLake:
@@ -130,7 +130,7 @@ class Platform:
         return lake.publisher(settings.catalog, settings.catalog_prefix)
 
     def online(self) -> OnlineStore:
-        """The configured online store: LMDB files, Redis or Cassandra."""
+        """Opens the configured online store: LMDB, Redis or Cassandra."""
         settings = self.settings.online
         if settings.store == "redis":
             return redis_store(settings)
@@ -143,7 +143,7 @@ class Platform:
         return LmdbStore(self.home.online)
 
     def outage_store(self) -> OnlineStore | None:
-        """The store of outage snapshots; None if the online store is on this disk too."""
+        """Opens the outage snapshot store, or returns None if the online store is embedded."""
         from tondo.features.online.lmdb import LmdbStore
 
         return None if self.settings.online.store == "embedded" else LmdbStore(self.home.outage)
@@ -155,8 +155,10 @@ class Platform:
             return self.outage_store()
         from tondo.features.online.lmdb import CopiedStore
 
-        is_stored = bool(self.settings.storage.url)
-        copy = CopiedStore(self._storage(self.home.outage) if is_stored else self.home.outage)
+        has_object_storage = bool(self.settings.storage.url)
+        copy = CopiedStore(
+            self._storage(self.home.outage) if has_object_storage else self.home.outage
+        )
         copy.follow(_COPY_INTERVAL_S)
         return copy
 
@@ -173,7 +175,7 @@ class Platform:
             storage.clear()
 
     def cached_reads(self, store: OnlineReads) -> OnlineReads:
-        """The online store behind the configured shared caches, for replicas to read."""
+        """Wraps an online store reader in the configured shared cache tiers."""
         from tondo.features.online.tiers import CachedReads
 
         settings, reads = self.settings.online, store
@@ -190,26 +192,24 @@ class Platform:
         return reads
 
     def shared_cache(self) -> RedisTier | None:
-        """The cache in Redis that replicas share, if one is configured."""
+        """Returns the Redis cache shared by all replicas, or None if it is not configured."""
         settings = self.settings.online
         if not settings.cache_redis_url:
             return None
         from tondo.features.online.redis import RedisOptions, RedisTier, connect, connect_cluster
 
-        secret = settings.cache_redis_password_file
-        options = RedisOptions(settings.cache_redis_url, settings.cache_deadline_s, secret)
+        password_file = settings.cache_redis_password_file
+        options = RedisOptions(settings.cache_redis_url, settings.cache_deadline_s, password_file)
         cluster = functools.partial(connect_cluster, options)
         return RedisTier(connect(options), prefix=settings.redis_prefix, cluster=cluster)
 
     def cache_actor_reads(self) -> OnlineReads:
-        """The online store behind an in-memory cache, for a feature-cache actor to read."""
+        """Returns an online store reader with an in-memory cache, for feature cache actors."""
         from tondo.features.online.tiers import CachedReads, MemoryTier
 
-        life_us = int(self.settings.online.shared_cache_s * SECOND)
+        ttl_us = int(self.settings.online.shared_cache_s * SECOND)
         tier = MemoryTier(self.clock)
-        return CachedReads(
-            self.store_reads(), tier, self.clock, name="cache actor", life_us=life_us
-        )
+        return CachedReads(self.store_reads(), tier, self.clock, name="cache actor", life_us=ttl_us)
 
     def store_reads(self) -> OnlineReads:
         """Returns an online store reader; remote stores get timeouts and a circuit breaker."""
@@ -230,7 +230,10 @@ class Platform:
         return GuardedReads(TimelyReads(self.online(), clients), breaker)
 
     def missed_by_data_centres(self) -> dict[str, tuple[str, ...]]:
-        """Maps each data center to the views whose writes it missed; empty for a single one."""
+        """Returns the views with missed writes in each Cassandra data center.
+
+        The result is empty unless multiple data centers are configured.
+        """
         settings = self.settings.online
         if settings.store != "cassandra" or not settings.cassandra_other_data_centres:
             return {}
@@ -254,7 +257,7 @@ class Platform:
         return EmbeddedLog(self.home.log / stream, partitions, clock=self.clock)
 
     def snapshots(self, stream: str, partition: int) -> Snapshots:
-        """The snapshots of a stream partition's checkpoints, in their own artifact store."""
+        """Opens the checkpoint snapshot store for a stream partition."""
         from tondo.features.stream.snapshots import Snapshots
         from tondo.training.artifacts import LocalArtifacts
 
@@ -266,11 +269,11 @@ class Platform:
         from tondo.training.stored import StoredArtifacts
 
         files, marks = self._remote_folders(folder / "files"), self._storage(folder / "marks")
-        stored = Snapshots(folder, StoredArtifacts(files), StorageMarks(marks))
+        remote = Snapshots(folder, StoredArtifacts(files), StorageMarks(marks))
         if folder.exists():  # local snapshots that predate object storage
-            stored.take_over(local)
+            remote.take_over(local)
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
-        return stored
+        return remote
 
     def exchange(self) -> str:
         """Returns the URL through which tasks exchange files, or "" if all nodes share a disk."""
@@ -281,9 +284,9 @@ class Platform:
     def clear_exchange(self, older_than: int = 0) -> None:
         """Deletes exchange files older than ``older_than`` µs, or all of them by default."""
         if self.settings.storage.url:
-            before = datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC)
+            cutoff = datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC)
             exchange = self._storage(self.home.root / _EXCHANGE)
-            exchange.clear(before if older_than else None)
+            exchange.clear(cutoff if older_than else None)
 
     def traces(self) -> Traces | None:
         """Returns this process's tracer, or None if no collector is configured."""
@@ -294,7 +297,7 @@ class Platform:
         return open_traces(self.settings.traces.url, self.settings.traces.rate)
 
     def artifacts(self) -> ArtifactStore:
-        """The artifact store, which addresses files by content."""
+        """Opens the content-addressed artifact store."""
         if self.settings.storage.url:
             from tondo.training.stored import StoredArtifacts
 
@@ -318,7 +321,7 @@ class Platform:
         return root.at(folder.relative_to(self.home.root).as_posix())
 
     def keys(self) -> KeyFile:
-        """The API keys."""
+        """Opens the API key store."""
         return KeyFile(self.home.keys, self.clock)
 
     def database(self, file: Path) -> StateDatabase:
@@ -328,7 +331,7 @@ class Platform:
 
     @contextmanager
     def catalog(self) -> Iterator[Catalog]:
-        """The catalog, read-only; another process may be writing to it."""
+        """Opens the catalog read-only. Safe to use while another process is writing."""
         with Catalog(self.database(self.home.catalog), self.clock, read_only=True) as catalog:
             yield catalog
 
@@ -400,15 +403,17 @@ class Platform:
         return self.with_table_schemas(library)
 
     def defined(self) -> ActiveDefinitions:
-        """The library, with the readers of replaced view versions."""
+        """Returns the current definitions, plus the consumers of superseded view versions."""
         with self.catalog() as catalog, self.gallery() as gallery:
             return ActiveDefinitions(self.library(), readers_in(catalog, gallery))
 
     def known_views(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""
         with self.catalog() as catalog:
-            applied = catalog.resources("FeatureView")
-            return views_in([*catalog.replaced("FeatureView"), *applied]) + lent_views(applied)
+            current_views = catalog.resources("FeatureView")
+            return views_in([*catalog.replaced("FeatureView"), *current_views]) + lent_views(
+                current_views
+            )
 
     def with_table_schemas(self, library: Library) -> Library:
         """Returns the library with missing source schemas filled in from existing tables."""
@@ -447,14 +452,14 @@ class Platform:
             self.lake().create(source_table(source))
 
     def tables(self) -> list[str]:
-        """The names of all lake tables."""
+        """Returns the names of all lake tables."""
         return list(self.lake().tables()) if self.has_lake else []
 
     def _has_table(self, source: Source) -> bool:
         return source.table in self.tables()
 
     def table_sizes(self) -> dict[str, TableSize]:
-        """Rows and bytes of every lake table."""
+        """Returns each lake table's row count and size in bytes."""
         if not self.has_lake:
             return {}
         lake = self.lake()
@@ -479,7 +484,7 @@ def state_schema(settings: StateSettings, name: str) -> StateDatabase:
 
 @functools.cache
 def redis_store(settings: OnlineSettings) -> OnlineStore:
-    """The online store in Redis, with one connection pool per process."""
+    """Returns the Redis online store, cached so that each process has one connection pool."""
     from tondo.features.online.redis import RedisOptions, RedisStore, connect
 
     options = RedisOptions(settings.redis_url, settings.deadline_s, settings.redis_password_file)
@@ -487,9 +492,9 @@ def redis_store(settings: OnlineSettings) -> OnlineStore:
 
 
 def redis_with_limits(settings: OnlineSettings) -> list[tuple[int, OnlineReads]]:
-    """Clients of the online store in Redis, each with its longest wait in µs, longest first.
+    """Returns (maximum wait in µs, Redis reader) pairs in descending order of timeout.
 
-    The wait is twice the client's timeout: it applies to connecting and to reading.
+    The maximum wait is twice the timeout, which applies separately to connecting and reading.
     """
     limits = (limit for limit in _READ_TIMEOUTS_S if limit < settings.deadline_s)
     return [
@@ -500,14 +505,14 @@ def redis_with_limits(settings: OnlineSettings) -> list[tuple[int, OnlineReads]]
 
 @functools.cache
 def cassandra_database(settings: OnlineSettings) -> Database:
-    """The session with Cassandra, one per process."""
+    """Returns the Cassandra session, cached per process."""
     from tondo.features.online.cassandra import CassandraOptions, Database
 
-    points = settings.cassandra_contact_points.split(",")
-    others = settings.cassandra_other_data_centres.split(",")
+    contact_points = settings.cassandra_contact_points.split(",")
+    other_data_centers = settings.cassandra_other_data_centres.split(",")
     return Database(
         CassandraOptions(
-            contact_points=tuple(point.strip() for point in points),
+            contact_points=tuple(point.strip() for point in contact_points),
             data_centre=settings.cassandra_data_centre,
             keyspace=settings.cassandra_keyspace,
             port=settings.cassandra_port,
@@ -516,7 +521,7 @@ def cassandra_database(settings: OnlineSettings) -> Database:
             user=settings.cassandra_user,
             password_file=settings.cassandra_password_file,
             ca_file=settings.cassandra_ca_file,
-            other_data_centres=tuple(other.strip() for other in others),
+            other_data_centres=tuple(other.strip() for other in other_data_centers),
             writes_fail_over=settings.cassandra_writes_fail_over,
         )
     )
@@ -533,12 +538,12 @@ def _check_log(folder: Path, settings: StreamSettings) -> None:
     is_embedded = settings.log == "embedded"
     log = "embedded" if is_embedded else f"{settings.log}, {settings.log_prefix}{folder.name}"
     was_embedded = (folder / "partitions").exists()  # earlier versions kept no record
-    recorded = read_or_create(folder / "kept-by", "embedded" if was_embedded else log)
-    if recorded != log:
+    pinned_log = read_or_create(folder / "kept-by", "embedded" if was_embedded else log)
+    if pinned_log != log:
         raise Conflict(
-            f"stream {folder.name!r} has its events in another log: {recorded}, not {log}",
+            f"stream {folder.name!r} has its events in another log: {pinned_log}, not {log}",
             "Restore stream.log and stream.log_prefix, or give the source a new stream "
-            f"and table. If the stream never had an event, remove {folder}.",
+            f"and table. If the stream has never received events, remove {folder}.",
         )
 
 
@@ -582,10 +587,10 @@ def kafka_log(settings: StreamSettings, stream: str, partitions: int, clock: Clo
 
 
 def redis_log(settings: StreamSettings, stream: str, partitions: int, clock: Clock) -> EventLog:
-    """A stream's event log in Redis."""
+    """Opens a stream's event log in Redis."""
     from tondo.features.stream.redis import RedisLog
 
-    secret = settings.redis_password_file
+    password_file = settings.redis_password_file
     return RedisLog(
         settings.redis_url,
         f"{settings.log_prefix}{stream}",
@@ -594,16 +599,16 @@ def redis_log(settings: StreamSettings, stream: str, partitions: int, clock: Clo
         timeout_s=settings.log_timeout_s,
         replicas=settings.redis_replicas,
         must_fsync=settings.redis_must_fsync,
-        password_file=Path(secret) if secret else None,
+        password_file=Path(password_file) if password_file else None,
     )
 
 
 def open_platform(config: Path | None = None, home: Path | None = None) -> Platform:
     """Opens the current installation, or the one at ``home``.
 
-    While a cluster is up, the settings that it started with apply, since they have the actual
-    ports. Only those for benchmarks are always the caller's. This also sets the environment
-    variables of the cluster, because Ray reads them only when it is imported.
+    If the platform is running, its recorded settings are used (except for ``bench``), so that the
+    ports match. The cluster's environment variables are also set, because Ray reads them at import
+    time.
     """
     environ = os.environ if home is None else {**os.environ, "TONDO_HOME": str(home)}
     settings, file = load_settings(config, environ), config_file(config, environ)
@@ -611,14 +616,14 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
     if cluster is None:
         return _relocate_if_moved(Platform(settings, config=file))
     os.environ.update(cluster.environment)
-    recorded = recorded_settings(cluster.settings, cluster.home)
+    cluster_settings = recorded_settings(cluster.settings, cluster.home)
     return Platform(
-        recorded.model_copy(update={"bench": settings.bench}), config=file or cluster.config
+        cluster_settings.model_copy(update={"bench": settings.bench}), config=file or cluster.config
     )
 
 
 def platform_at(home: Path) -> Platform:
-    """The installation at a home directory, for processes of its cluster, on any node."""
+    """Opens the installation at ``home`` from a cluster process on any node."""
     sync_home(Home(home))
     cluster = running_cluster(Home(home).cluster)
     if cluster is None:
@@ -629,9 +634,9 @@ def platform_at(home: Path) -> Platform:
 def _relocate_if_moved(platform: Platform) -> Platform:
     """Updates recorded paths if the home was moved or copied; returns the installation."""
 
-    def on_moved(former: str) -> None:
-        if former.startswith("file://"):
-            _rewrite_paths(platform, Path(former.removeprefix("file://")).parent)
+    def on_moved(old_url: str) -> None:
+        if old_url.startswith("file://"):
+            _rewrite_paths(platform, Path(old_url.removeprefix("file://")).parent)
 
     with suppress(sqlite3.Error, DamagedData, Unavailable):  # opening the lake reports it
         if previous_locations(platform.lake_location):
@@ -651,12 +656,12 @@ def _rewrite_paths(platform: Platform, old_home: Path) -> None:
     if home.catalog.exists():
         who = "a command that updates the paths of a moved home"
         with Catalog(home.catalog, platform.clock, who=who) as catalog:
-            projects = []
+            updates = []
             for stored in catalog.list():
                 origin = stored.resource.origin
                 if (path := _rebase_path(origin, old_home, home.root)) != origin:
-                    projects.append(Put(replace(stored.resource, origin=path), stored.version))
-            catalog.write(projects, actor=f"moved from {old_home}")
+                    updates.append(Put(replace(stored.resource, origin=path), stored.version))
+            catalog.write(updates, actor=f"moved from {old_home}")
     with suppress(DamagedData):  # a replica reports it, and waits for the control loop
         state = load_state(home.serving_state)
         if state is not None:
@@ -666,10 +671,10 @@ def _rewrite_paths(platform: Platform, old_home: Path) -> None:
             save_state(home.serving_state, replace(state, models=tuple(models)))
 
 
-def _rebase_path(recorded: str, old_home: Path, new_home: Path) -> str:
+def _rebase_path(old_path: str, old_home: Path, new_home: Path) -> str:
     """Rebases a path from the old home to the new one; unchanged if the result does not exist."""
-    if not recorded:
-        return recorded
-    relative = os.path.relpath(Path(recorded).resolve(), old_home.parent.resolve() / old_home.name)
+    if not old_path:
+        return old_path
+    relative = os.path.relpath(Path(old_path).resolve(), old_home.parent.resolve() / old_home.name)
     path = os.path.normpath(new_home.parent.resolve() / new_home.name / relative)
-    return path if os.path.exists(path) else recorded
+    return path if os.path.exists(path) else old_path

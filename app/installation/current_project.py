@@ -13,7 +13,10 @@ from tondo.features.values.yaml_text import Loader
 
 
 def project_here(folder: Path | None = None) -> str:
-    """The project that a folder belongs to, by default the current one; "" outside of projects."""
+    """Returns the name of the project that contains ``folder``, or "" if there is none.
+
+    By default, uses the project environment variable and then the working directory.
+    """
     if folder is None and (project := os.environ.get(PROJECT_VARIABLE)):
         return project
     try:

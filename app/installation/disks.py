@@ -13,7 +13,7 @@ _LOCAL_FILE_SYSTEMS = (
 
 
 def is_shared(folder: Path) -> bool:
-    """Whether other machines may use the folder's disk; true for an unknown file system."""
+    """Returns whether a folder may be on a network file system. Unknown types count as shared."""
     path, disk = folder.resolve(), ("", "")
     for mount in psutil.disk_partitions(all=True):
         # If two file systems share a mount point, the later mount hides the earlier one.

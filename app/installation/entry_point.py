@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 BACKGROUND = "--background"
-"""As the first argument, makes a command exit with ``EX_TEMPFAIL`` after a transient error."""
+"""A leading CLI flag that makes transient errors exit with ``EX_TEMPFAIL``."""
 
 is_command = False
 """Whether this process is the ``tondo`` CLI rather than a program that imports Tondo."""

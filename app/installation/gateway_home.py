@@ -1,4 +1,4 @@
-"""The gateway's files in an installation."""
+"""The GenAI Gateway's directory layout."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tondo.app.installation.compose import Platform
 
 
 class LlmHome:
-    """The paths of the gateway's files."""
+    """Paths to the GenAI Gateway's configuration, keys and data."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

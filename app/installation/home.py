@@ -11,7 +11,7 @@ MIN_FREE_BYTES = 2 * 2**30
 
 @dataclass(frozen=True, slots=True)
 class _HomePath:
-    """A path in the home."""
+    """A descriptor that resolves a relative path against the home's root."""
 
     path: str
 
@@ -21,7 +21,7 @@ class _HomePath:
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """The layout of a home directory. Reading a path creates nothing."""
+    """The layout of a home directory. Accessing a path does not create it."""
 
     root: Path
 
@@ -35,13 +35,13 @@ class Home:
     online = _HomePath("online")
     """LMDB files of the online store."""
     outage = _HomePath("outage")
-    """Snapshots of features for outages of the online store."""
+    """Feature snapshots that are served when the online store is down."""
     log = _HomePath("log")
     """Event logs: ``<stream>/<partition>``."""
     stream = _HomePath("stream")
     """Checkpoints of the stream workers."""
     snapshots = _HomePath("snapshots")
-    """Copies of the stream workers' checkpoints, for all nodes."""
+    """Stream checkpoint snapshots, from which a worker can recover on any node."""
     gallery = _HomePath("gallery/gallery.db")
     """The model registry's database."""
     catalog = _HomePath("control/catalog.db")
@@ -55,19 +55,19 @@ class Home:
     inputs = _HomePath("control/inputs.db")
     """Histograms of each model's inputs and predictions."""
     alerts = _HomePath("control/alerts.db")
-    """Alerts, and which of them are silenced."""
+    """The database of alerts and silences."""
     outbox = _HomePath("control/outbox.db")
-    """Alert notifications, per receiver."""
+    """The queue of alert notifications for each receiver."""
     services = _HomePath("control/services.json")
-    """The optional services that run whenever the platform does."""
+    """The list of optional services to start with the platform."""
     artifacts = _HomePath("artifacts")
-    """Packages by digest."""
+    """Content-addressed model packages."""
     copies = _HomePath("copies")
     """This node's object storage cache; fetched again if missing."""
     keys = _HomePath("keys/keys.json")
-    """API keys by digest."""
+    """Hashed API keys."""
     operator_key = _HomePath("keys/operator")
-    """The command line's own key, mode 0600."""
+    """The operator API key used by the CLI (mode 0600)."""
     signing_key = _HomePath("keys/signing")
     """The private key that signs exported model versions, mode 0600."""
     run = _HomePath("run")
@@ -77,27 +77,27 @@ class Home:
     ray_log = _HomePath("run/ray.log")
     """The output of the Ray head."""
     cluster = _HomePath("run/cluster.json")
-    """The record of the cluster that ``up`` started or joined."""
+    """Connection details for the cluster that ``tondo up`` started or joined."""
     serving_state = _HomePath("run/serving.json")
     """The models that the control loop last sent to the replicas."""
     alert_checks = _HomePath("run/alert-checks.json")
-    """When the control loop last checked for alerts, and which checks have no result."""
+    """The timestamp of the last alert evaluation, and the checks that produced no result."""
     jobs = _HomePath("run/jobs")
     """The background jobs that are running, or whose last attempt failed."""
     spool = _HomePath("run/predictions")
-    """Prediction records on their way to the lake."""
+    """Logged predictions waiting to be written to the lake."""
     work = _HomePath("run/work")
     """Uploads and results for the control API's background operations."""
     training = _HomePath("runs")
-    """Folders of training runs."""
+    """Working directories for training runs."""
     steps = _HomePath("steps")
     """Outputs of training steps; recomputed if missing."""
     training_sets = _HomePath("training-sets")
     """Joined training sets and their records."""
     statistics = _HomePath("statistics")
-    """Statistics of the features, one file per view."""
+    """Feature statistics, one file per view."""
     checks = _HomePath("checks")
-    """The last comparison of each service's served values: its time and result."""
+    """The latest online/offline consistency check result for each feature service."""
     erasures = _HomePath("erasures")
     """Proofs of erasure."""
     gateway = _HomePath("llm/gateway.yaml")
@@ -105,6 +105,6 @@ class Home:
     provider_secrets = _HomePath("run/provider-secrets.json")
     """Provider secrets that the gateway configuration references, mode 0600."""
     tracking = _HomePath("mlflow")
-    """The runs and artifacts of MLflow's clients."""
+    """Runs and artifacts logged by MLflow clients."""
     reports = _HomePath("reports")
     """Human-readable reports written by commands."""

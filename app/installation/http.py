@@ -1,4 +1,4 @@
-"""HTTP requests to the running service, with the operator's key."""
+"""Sends HTTP requests to the running platform, authenticated as the operator."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ERRORS: Mapping[int, type[TondoError]] = {
 
 @contextmanager
 def open_client(platform: Platform) -> Iterator[httpx.Client]:
-    """An HTTP client of the running service, which sends the operator's key.
+    """Opens an HTTP client for the running platform, authenticated with the operator key.
 
     Raises Unavailable if the platform is not running.
     """
@@ -58,10 +58,10 @@ def post_to_service(platform: Platform, path: str, body: Any) -> Any:
     """
     import httpx
 
-    text = json.dumps(body).encode()  # httpx would refuse NaN
+    payload = json.dumps(body).encode()  # httpx would refuse NaN
     with open_client(platform) as client:
         try:
-            response = client.post(path, content=text, headers=_JSON)
+            response = client.post(path, content=payload, headers=_JSON)
         except httpx.HTTPError as error:
             raise Unavailable(
                 f"{client.base_url} is not responding: {error}", "Run: tondo status"
@@ -79,9 +79,12 @@ def error_from_response(response: Any) -> TondoError:
         hint = str(problem.get("hint", ""))
     except (ValueError, AttributeError):
         what, hint = f"HTTP {response.status_code}: {response.text[:200]}", ""
-    kind = _ERRORS.get(response.status_code, AppError)
+    error_type = _ERRORS.get(response.status_code, AppError)
     if response.status_code == 500:
         return ServerError(what, hint or "Run: tondo status")
     if response.status_code in (429, 502, 503, 504):
-        kind, hint = Unavailable, hint or "Try again. If the error persists, run tondo status."
-    return kind(what, hint)
+        error_type, hint = (
+            Unavailable,
+            hint or "Try again. If the error persists, run tondo status.",
+        )
+    return error_type(what, hint)

@@ -17,7 +17,7 @@ _CLIENTS = {
 
 
 def missing_clients(settings: Settings) -> Iterator[SettingsError]:
-    """An error for each setting that cannot work, because its client is not installed."""
+    """Yields an error for each setting whose client library is not installed."""
     for setting, module in _required_modules(settings):
         if is_missing(module):
             what = f"{setting} needs the module {module}, which is not installed"

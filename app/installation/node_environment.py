@@ -9,12 +9,12 @@ from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import CONFIG_VARIABLE, Settings
 
 LOCAL = "/var/tmp/tondo"
-"""The folder for HAProxy's sockets, whose paths have at most 97 characters."""
+"""The node-local folder. Kept short because HAProxy socket paths are limited to 97 characters."""
 _RECONNECT_TIMEOUT_VARIABLE = "RAY_gcs_rpc_server_reconnect_timeout_s"
 
 
 def node_environment(settings: Settings) -> dict[str, str]:
-    """The variables that all machines of a cluster share."""
+    """Returns the environment variables that are common to all cluster nodes."""
     from tondo.serving.environment import MULTI_NODE_ENV, serve_environment
 
     serving = settings.serving

@@ -33,12 +33,12 @@ _log = logging.getLogger("tondo.nodes")
 
 
 def job_secret_file(home: Home) -> Path:
-    """The secret with which jobs on any node authenticate to the control API, mode 0600."""
+    """Returns the path of the secret that signs job tokens for the control API."""
     return home.run / "job-secret"
 
 
 def _replicated_files(home: Home) -> dict[str, Path]:
-    """The files that other nodes read, by their names in Ray."""
+    """Returns the files to replicate to other nodes, keyed by their path relative to the home."""
     files = (home.cluster, home.keys, home.serving_state, job_secret_file(home))
     return {file.relative_to(home.root).as_posix(): file for file in files}
 
@@ -96,7 +96,7 @@ def announce_cluster(cluster: str) -> None:
 
 
 def withdraw_cluster() -> None:
-    """Tells other nodes that the platform is down."""
+    """Removes the cluster announcement, signaling to other nodes that the platform is down."""
     _SHARED.remove(_CLUSTER)
 
 
@@ -111,15 +111,19 @@ def nodes_without_home(home: Home) -> dict[str, str]:
     if is_shared(home.root) or announced_cluster_id() is None:
         return {}
     nodes = [node for node in _nodes() if node["Alive"]]
-    heads = {node["NodeManagerAddress"] for node in nodes if _HEAD in node["Resources"]}
-    others = [node for node in nodes if heads and node["NodeManagerAddress"] not in heads]
-    return {node["NodeManagerAddress"]: node["NodeID"] for node in others}
+    head_addresses = {node["NodeManagerAddress"] for node in nodes if _HEAD in node["Resources"]}
+    workers = [
+        node
+        for node in nodes
+        if head_addresses and node["NodeManagerAddress"] not in head_addresses
+    ]
+    return {node["NodeManagerAddress"]: node["NodeID"] for node in workers}
 
 
 def home_placement(home: Home) -> dict[str, Any]:
     """Returns Ray options that pin work to the home's node; empty if all nodes share the home."""
-    is_everywhere = is_shared(home.root) or announced_cluster_id() is None
-    return {} if is_everywhere else {"resources": {_HEAD: _PIN_AMOUNT}}
+    is_on_all_nodes = is_shared(home.root) or announced_cluster_id() is None
+    return {} if is_on_all_nodes else {"resources": {_HEAD: _PIN_AMOUNT}}
 
 
 def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -130,21 +134,21 @@ def pin_to_home(home: Home, options: Mapping[str, Any]) -> dict[str, Any]:
     if not nodes_without_home(home):
         return dict(options)
     node = next(node for node in _nodes() if node["Alive"] and _HEAD in node["Resources"])
-    kind = options.get("accelerator_type")
+    accelerator = options.get("accelerator_type")
     required = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
     required |= {
         "memory": options.get("memory", 0),
-        f"accelerator_type:{kind}": kind and _PIN_AMOUNT,
+        f"accelerator_type:{accelerator}": accelerator and _PIN_AMOUNT,
     }
-    missing = [
+    missing_resources = [
         name for name, size in required.items() if size and size > node["Resources"].get(name, 0)
     ]
     selector = options.get("label_selector", {})
-    labels = [
+    missing_labels = [
         f"{n}={value}" for n, value in selector.items() if not matches_selector(node, {n: value})
     ]
-    if missing or labels:
-        names = ", ".join(missing + labels)
+    if missing_resources or missing_labels:
+        names = ", ".join(missing_resources + missing_labels)
         raise Conflict(
             f"the head node, which stores the platform's files, lacks {names}",
             "Use a larger head node, or set TONDO_HOME to a folder that all nodes share.",
@@ -162,7 +166,7 @@ def has_home(home: Home) -> bool:
 
 
 def sync_home(home: Home) -> None:
-    """Copies the published files, unless this process reads the home itself."""
+    """Updates this node's copy of the home. Does nothing if the home is local or shared."""
     if not _is_connected() or (cluster := announced_cluster_id()) is None or is_shared(home.root):
         return
     with home_ownership_lock(home):
@@ -182,8 +186,8 @@ def home_ownership_lock(home: Home) -> Iterator[None]:
 def _is_primary_home(home: Home, cluster: str) -> bool:
     """Returns whether this disk holds the given cluster's primary home."""
     with suppress(OSError, ValueError, KeyError):
-        recorded: str = orjson.loads(home.cluster.read_bytes())["id"]
-        return recorded == cluster and not home.copied.exists()
+        recorded_id: str = orjson.loads(home.cluster.read_bytes())["id"]
+        return recorded_id == cluster and not home.copied.exists()
     return False
 
 

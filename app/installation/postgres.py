@@ -32,7 +32,7 @@ _Result = TypeVar("_Result")
 
 @dataclass(frozen=True, slots=True)
 class PostgresSchema(Database):
-    """A store's schema, created by its first writer.
+    """The PostgreSQL schema for one store, created when it is first opened for writing.
 
     The single writer holds a session-level lock and writes only in that session. It resumes after
     an outage unless another writer took over in the meantime.
@@ -86,9 +86,9 @@ class PostgresSchema(Database):
 
     def connect(self) -> PostgresConnection:
         """Opens a new connection to this schema."""
-        link = open_connection(self.url, self.password_file)
-        link.execute(f"SET search_path = {self.name}".encode())
-        return link
+        connection = open_connection(self.url, self.password_file)
+        connection.execute(f"SET search_path = {self.name}".encode())
+        return connection
 
     def give_back(self, link: PostgresConnection) -> None:
         """Returns a connection to the pool, or closes it if it is busy or the pool is full."""
@@ -120,7 +120,7 @@ class _Session(Connection):
 
     @property
     def in_transaction(self) -> bool:
-        return self._in_transaction  # also if its session was lost
+        return self._in_transaction  # stays true after a lost connection
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
         return self._ask(lambda link: link.execute(sql.encode(), values))
@@ -172,7 +172,7 @@ class _Session(Connection):
             try:
                 return run(self._link)
             except psycopg.errors.ReadOnlySqlTransaction:
-                self._link.close()  # the address may lead to another server now
+                self._link.close()  # reconnect next time, in case of a failover
                 raise
             except psycopg.OperationalError:
                 if self._in_transaction:
@@ -210,47 +210,47 @@ class _ExclusiveWriter(_Session):
         self._end("COMMIT")
 
     def begin_term(self, who: str) -> None:
-        """Starts a new term and records ``who`` as its writer."""
+        """Increments the writer term (a fencing token) and records ``who`` as the writer."""
         query = "UPDATE about SET term = term + 1, writer = $1 RETURNING term"
         self._term = _scalar(self.execute(query, (who,)))
 
     def close(self) -> None:
-        """Ends the session, and with it the lock."""
-        name, mine = self._place.name, f"current_setting('tondo.writer', true) = '{self._mark}'"
+        """Closes the session, which releases the writer lock."""
+        name, is_owner = self._place.name, f"current_setting('tondo.writer', true) = '{self._mark}'"
         with suppress(psycopg.Error):
-            self._link.execute(f"UPDATE {name}.about SET writer = '' WHERE {mine}".encode())
+            self._link.execute(f"UPDATE {name}.about SET writer = '' WHERE {is_owner}".encode())
         self._link.close()
 
     def _connect(self) -> PostgresConnection:
-        link, name = self._place.connect(), self._place.name
+        connection, name = self._place.connect(), self._place.name
         try:
-            limit = int(self._place.takeover_s * 1_000)
-            lock = f"SELECT pg_advisory_lock(hashtext('{name}'), 0)"
-            link.execute(
-                f"SET lock_timeout = {limit}; {lock}; SET lock_timeout = 0;"
+            timeout_ms = int(self._place.takeover_s * 1_000)
+            lock_sql = f"SELECT pg_advisory_lock(hashtext('{name}'), 0)"
+            connection.execute(
+                f"SET lock_timeout = {timeout_ms}; {lock_sql}; SET lock_timeout = 0;"
                 f"SET tondo.writer = '{self._mark}'".encode()
             )
-            if self._term and self._term != _read_metadata(link, b"term"):
+            if self._term and self._term != _read_metadata(connection, b"term"):
                 raise Conflict(
                     f"another process has written to {self._place} since the connection was lost",
                     "Restart this process.",
                 )
         except psycopg.errors.LockNotAvailable:
-            holder = _read_metadata(link, b"writer") or "another process"
-            link.close()
+            holder = _read_metadata(connection, b"writer") or "another process"
+            connection.close()
             raise Conflict(
                 f"{self._place} is in use by {holder}",
                 "Wait for it to exit, or start the platform (tondo up) so commands share a writer.",
             ) from None
         except BaseException:
-            link.close()
+            connection.close()
             raise
-        return link
+        return connection
 
 
-def _read_metadata(link: PostgresConnection, column: bytes) -> Any:
+def _read_metadata(connection: PostgresConnection, column: bytes) -> Any:
     with suppress(psycopg.errors.UndefinedTable):  # the first writer is still creating it
-        return _scalar(link.execute(b"SELECT " + column + b" FROM about"))
+        return _scalar(connection.execute(b"SELECT " + column + b" FROM about"))
     return None
 
 
@@ -276,7 +276,7 @@ def _translate_errors() -> Iterator[None]:
     except (psycopg.OperationalError, OSError) as error:
         raise Unavailable(
             f"the state database is not responding: {_first_line(error)}",
-            "Check the server and the setting state.url. Predictions continue without it.",
+            "Check the server and the setting state.url. Predictions are not affected.",
         ) from error
     except psycopg.DataError as error:
         what = f"the state database cannot store this value: {_first_line(error)}"

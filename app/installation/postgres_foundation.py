@@ -1,4 +1,4 @@
-"""The support tables and functions that every store's PostgreSQL schema starts with.
+"""Helper tables and functions that are created in every store's PostgreSQL schema.
 
 Some have the names of SQLite built-ins, so that one query works in both databases. All are part of
 the stored format, including ``json_extract``, which only older releases call.

@@ -33,15 +33,15 @@ _Result = TypeVar("_Result")
 
 def open_connection(url: str, password_file: str = "") -> PostgresConnection:
     """Opens a connection. Raises SettingsError if a pooler shares its session with others."""
-    link = _connect(url, password_file)
+    connection = _connect(url, password_file)
     try:
-        _check_session(link, lambda: _connect(url, password_file))
+        _check_session(connection, lambda: _connect(url, password_file))
         keepalive_sql = "".join(f"SET tcp_{name} = {value};" for name, value in _KEEPALIVE.items())
-        link.execute(keepalive_sql.encode())
+        connection.execute(keepalive_sql.encode())
     except BaseException:
-        link.close()
+        connection.close()
         raise
-    return link
+    return connection
 
 
 def shared_session_error() -> SettingsError:
@@ -53,24 +53,26 @@ def shared_session_error() -> SettingsError:
     )
 
 
-def _check_session(link: PostgresConnection, open_other: Callable[[], PostgresConnection]) -> None:
+def _check_session(
+    connection: PostgresConnection, open_other: Callable[[], PostgresConnection]
+) -> None:
     """Raises SettingsError if a pooler shares this connection's session with other clients.
 
     Poolers reuse sessions in LIFO or round-robin order. Concurrent clients can mask either pattern,
     so the writer checks again in each transaction.
     """
-    session = _backend_pid(link)
-    if session == link.info.backend_pid:
+    session = _backend_pid(connection)
+    if session == connection.info.backend_pid:
         return  # a pooler would have reported a different pid
-    link.prepare_threshold = None  # a session may have the statements of its former client
+    connection.prepare_threshold = None  # pooled sessions can retain prepared statements
     with closing(open_other()) as other:
-        if _backend_pid(link) != session or _backend_pid(other) == session:
+        if _backend_pid(connection) != session or _backend_pid(other) == session:
             raise shared_session_error()
 
 
-def _backend_pid(link: PostgresConnection) -> int:
+def _backend_pid(connection: PostgresConnection) -> int:
     """Returns the pid of the connection's server backend."""
-    row: tuple[int] | None = link.execute(b"SELECT pg_backend_pid()").fetchone()
+    row: tuple[int] | None = connection.execute(b"SELECT pg_backend_pid()").fetchone()
     assert row is not None
     return row[0]
 
@@ -80,11 +82,11 @@ def _connect(url: str, password_file: str) -> PostgresConnection:
     if password_file:
         parameters["password"] = Path(password_file).read_text().strip()
     # RawCursor sends statements unchanged, with PostgreSQL's own $1 placeholders.
-    link = PostgresConnection.connect(
+    connection = PostgresConnection.connect(
         make_conninfo("", **parameters), autocommit=True, cursor_factory=psycopg.RawCursor
     )
-    link.adapters.register_loader("numeric", _IntegerLoader)
-    return link
+    connection.adapters.register_loader("numeric", _IntegerLoader)
+    return connection
 
 
 class _IntegerLoader(Loader):

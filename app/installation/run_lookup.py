@@ -1,4 +1,4 @@
-"""Finds a training run by its name, for permission checks as well as for the runs themselves."""
+"""Looks up training runs by name or model version."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from tondo.app.installation.compose import Platform
 from tondo.features.values.naming import did_you_mean
 
 REQUEST_FILE = "asked.json"
-"""The file in a run's folder that has its request."""
+"""The name of the file that stores a run's training request."""
 
 
 def requested_family(folder: Path) -> str | None:
-    """The model family of the run in a folder; None if it has no readable request."""
+    """Returns the model family from a run folder's request file, or None if it is unreadable."""
     try:
         return str(orjson.loads((folder / REQUEST_FILE).read_bytes())["family"])
     except (OSError, ValueError, KeyError, TypeError):
@@ -28,17 +28,17 @@ def requested_family(folder: Path) -> str | None:
 def stored_run(platform: Platform, text: str) -> StoredResource:
     """Finds a run by name, unique name suffix, or the model version that it produced.
 
-    A version is written ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.
+    Versions have the form ``FAMILY[:VERSION|@ALIAS]``. Raises NotFound if no run matches.
     """
     with platform.catalog() as catalog:
         if (run := catalog.find("Run", text)) is not None:
             return run
-        stored = {run.resource.name: run for run in catalog.list("Run")}
-    names = [name for name in stored if text and name.endswith(text)]
+        runs = {run.resource.name: run for run in catalog.list("Run")}
+    names = [name for name in runs if text and name.endswith(text)]
     if len(names) != 1:
         with suppress(BadInput, NotFound), platform.gallery() as gallery:
             names = [find_version(gallery, text).lineage.run_id]
     name = names[0] if len(names) == 1 else text
-    if name not in stored:
-        raise NotFound(f"run {text!r} not found", did_you_mean(text, stored, "runs"))
-    return stored[name]
+    if name not in runs:
+        raise NotFound(f"run {text!r} not found", did_you_mean(text, runs, "runs"))
+    return runs[name]

@@ -1,4 +1,4 @@
-"""Turns an optional service on or off, and records that in the audit log."""
+"""Enables and disables optional services, with audit logging."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.app.installation.services import Service, set_started, started_servic
 def start_service(
     platform: Platform, service: Service, deploy: Callable[[Cluster], object]
 ) -> Cluster:
-    """Starts or replaces a service, which then runs whenever the platform does.
+    """Deploys an optional service and enables it, so that ``tondo up`` starts it in the future.
 
     Raises Unavailable if the platform is down, or if the service does not start.
     """
@@ -26,9 +26,9 @@ def start_service(
 
 
 def stop_service(platform: Platform, service: Service, undeploy: Callable[[], object]) -> None:
-    """Stops a service until it is started again. Raises Unavailable if there is nothing to stop.
+    """Stops an optional service and disables it, so that ``tondo up`` no longer starts it.
 
-    While the platform is down, this keeps the next ``tondo up`` from starting the service.
+    Raises Unavailable if the platform is down and the service is not enabled.
     """
     cluster = platform.cluster()
     with audit_failures(platform, PLATFORM, service.name, "stop"):

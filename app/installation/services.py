@@ -1,4 +1,4 @@
-"""Remembers which optional services were started, so that ``tondo up`` starts them again."""
+"""Tracks which optional services are enabled, so that ``tondo up`` can restart them."""
 
 from __future__ import annotations
 
@@ -14,9 +14,13 @@ _VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """An optional service: its key in the record, its title, and its Serve application.
+    """An optional service, such as the GenAI Gateway.
 
-    ``command`` is the group of commands that starts and stops it.
+    Attributes:
+        name: The identifier stored in ``services.json``.
+        title: The display name.
+        application: The Serve application name.
+        command: The CLI command group that starts and stops the service.
     """
 
     name: str
@@ -31,7 +35,7 @@ SERVICES = (GATEWAY, MLFLOW)
 
 
 def started_services(home: Home) -> list[Service]:
-    """The services that should run while the platform does. Raises DamagedData."""
+    """Returns the enabled services. Raises DamagedData if the services file is corrupt."""
     try:
         names = json.loads(home.services.read_text())["started"]
         return [service for service in SERVICES if service.name in names]
@@ -43,7 +47,7 @@ def started_services(home: Home) -> list[Service]:
 
 
 def set_started(home: Home, service: Service, is_started: bool) -> None:
-    """Records that a service was started or stopped. Raises DamagedData."""
+    """Marks a service as enabled or disabled. Raises DamagedData if the file is corrupt."""
     before = set(started_services(home))
     after = before | {service} if is_started else before - {service}
     if after != before:
@@ -52,7 +56,7 @@ def set_started(home: Home, service: Service, is_started: bool) -> None:
 
 
 def running_services() -> list[Service]:
-    """The services that have a running replica. This process must be connected to the cluster."""
+    """Returns the services with at least one running replica. Requires a cluster connection."""
     from ray import serve
 
     running = {

@@ -1,4 +1,4 @@
-"""Settings: defaults, overridden by a file and then by the environment, checked at start.
+"""Loads and validates settings from the defaults, a settings file and environment variables.
 
 No other module reads configuration or ``TONDO_*`` variables.
 """
@@ -66,7 +66,7 @@ Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 
 def _switch(value: Any) -> Any:
-    """Accepts true and false, or yes and no, for on and off."""
+    """Converts a YAML boolean to ``"on"`` or ``"off"``."""
     return ("on" if value else "off") if isinstance(value, bool) else value
 
 
@@ -78,7 +78,7 @@ def _not_blank(value: Any) -> Any:
 
 
 def _comma_separated(value: Any) -> Any:
-    """Accepts a YAML number or list as comma-separated text."""
+    """Converts a YAML list or integer to a comma-separated string."""
     if isinstance(value, list):
         return ",".join(map(str, value))
     return str(value) if type(value) is int else value
@@ -102,7 +102,7 @@ class _Group(BaseModel):
 
 
 class HttpSettings(_Group):
-    """The HTTP port for predictions, features and the control API."""
+    """Settings for the HTTP server that serves predictions, features and the control API."""
 
     host: str
     port: Port
@@ -111,7 +111,7 @@ class HttpSettings(_Group):
 
     @property
     def is_local(self) -> bool:
-        """Whether only this machine is served, so that `auto` starts processes on demand."""
+        """Whether the server listens on loopback only."""
         return self.host in LOOPBACK
 
     @model_validator(mode="after")
@@ -122,7 +122,7 @@ class HttpSettings(_Group):
 
 
 class SignOnSettings(_Group):
-    """The OpenID Connect provider that people sign in with, if any."""
+    """Settings for single sign-on with OpenID Connect. An empty ``issuer`` disables it."""
 
     issuer: str
     client_id: str
@@ -144,7 +144,7 @@ class SignOnSettings(_Group):
 
 
 class RaySettings(_Group):
-    """The Ray cluster that ``up`` starts."""
+    """Settings for the Ray cluster that ``tondo up`` starts."""
 
     port: Port
     temp_dir: str
@@ -153,20 +153,20 @@ class RaySettings(_Group):
 
 
 class PortSettings(_Group):
-    """A Ray service that listens on one port."""
+    """The port setting for a Ray service."""
 
     port: Port
 
 
 class MetricsSettings(PortSettings):
-    """Ray's Prometheus endpoint, and the Prometheus and Grafana whose charts Ray shows."""
+    """The metrics port, and the Prometheus and Grafana URLs used by the Ray dashboard."""
 
     prometheus_url: _HttpUrl
     grafana_url: _HttpUrl
 
 
 class ServingSettings(_Group):
-    """Predictor replicas, their log, and HAProxy's ports."""
+    """Settings for predictor replicas, prediction logging and HAProxy."""
 
     replicas: Annotated[int, Field(ge=1)] | Literal["auto"]
     max_replicas: Annotated[int, Field(ge=0)]
@@ -200,11 +200,11 @@ class ServingSettings(_Group):
 
     @model_validator(mode="after")
     def _room_for_every_replica(self) -> ServingSettings:
-        needed = self.replica_limit * len(self.places)
-        if self.last_replica_port - self.first_replica_port < needed - 1:
+        required_ports = self.replica_limit * len(self.places)
+        if self.last_replica_port - self.first_replica_port < required_ports - 1:
             raise ValueError(
                 f"ports {self.first_replica_port} to {self.last_replica_port} are too few for "
-                f"{needed} replicas"
+                f"{required_ports} replicas"
             )
         return self
 
@@ -223,7 +223,7 @@ class StateSettings(_Group):
 
     @property
     def sqlalchemy_uri(self) -> str:
-        """The address for SQLAlchemy, with the password; empty without a database."""
+        """The SQLAlchemy URI including the password, or "" if no database is configured."""
         if not self.url:
             return ""
         address = self.url.removeprefix("postgresql://")
@@ -237,7 +237,7 @@ class StateSettings(_Group):
 class StorageSettings(_Group):
     """Object storage for tables and model packages. Defaults to folders in the home.
 
-    ``cache_bytes`` limits the copies that each node keeps.
+    ``cache_bytes`` limits the size of each node's local cache.
     """
 
     url: Annotated[str, Field(pattern=r"^((s3|gs|abfss)://[^/\s]+.*)?$")]
@@ -245,7 +245,7 @@ class StorageSettings(_Group):
 
 
 class ControlSettings(_Group):
-    """The reconcile loop."""
+    """The control loop's interval and timeouts."""
 
     interval_s: Seconds
     validation_timeout_s: Seconds
@@ -266,14 +266,14 @@ class AlertSettings(_Group):
 
 
 class TraceSettings(_Group):
-    """The OpenTelemetry collector that receives traces, if any."""
+    """Settings for OpenTelemetry tracing: the collector URL and the sampling rate."""
 
     url: Annotated[str, Field(pattern=r"^(https?://[^\s/]+\S*)?$")]
     rate: Annotated[float, Field(ge=0, le=1)]
 
 
 class StreamSettings(_Group):
-    """Stream workers and the event log, whose password is in a separate file."""
+    """Settings for stream workers and the event log backend."""
 
     flush_s: Seconds
     land_s: Seconds
@@ -314,7 +314,7 @@ class LakeSettings(_Group):
 
 
 class OnlineSettings(_Group):
-    """The online store and its caches. Passwords are in separate files."""
+    """Settings for the online store and its caches."""
 
     cache_s: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     cache_redis_url: Annotated[str, Field(pattern=r"^((redis|rediss|unix)://.*)?$")]
@@ -347,7 +347,7 @@ class OnlineSettings(_Group):
 
 
 class TrainingSettings(_Group):
-    """Training runs. The prices are in any currency, 0 if they are not known."""
+    """Settings for training runs. Prices can be in any currency; 0 means unknown."""
 
     sent_code: Annotated[Literal["on", "developers", "off"], BeforeValidator(_switch)]
     variables: Annotated[str, BeforeValidator(_comma_separated)]
@@ -358,7 +358,7 @@ class TrainingSettings(_Group):
 
 
 class ModelSettings(_Group):
-    """The public keys of the installations whose exported models are trusted."""
+    """Settings for model imports. ``trusted_keys`` lists the trusted public signing keys."""
 
     trusted_keys: Annotated[
         str,
@@ -373,7 +373,7 @@ class ModelSettings(_Group):
 
 
 class BenchSettings(_Group):
-    """The Python interpreters of baselines that need their own environments."""
+    """Python interpreter paths for benchmark baselines that run in separate environments."""
 
     feast_python: str
     litellm_python: str
@@ -382,7 +382,7 @@ class BenchSettings(_Group):
 
 
 class Settings(_Group):
-    """Everything that can be configured; ``home`` is absolute once loaded."""
+    """All of an installation's settings. ``load_settings`` makes ``home`` an absolute path."""
 
     home: Annotated[Path, BeforeValidator(_not_blank)]
     http: HttpSettings
@@ -411,14 +411,14 @@ class Settings(_Group):
 
     @model_validator(mode="after")
     def _all_or_nothing_shared(self) -> Settings:
-        """A table's files and its catalog must be backed up, and reached, together."""
+        """Checks that table files and their catalog are either both local or both remote."""
         if bool(self.state.url) != bool(self.storage.url):
             raise ValueError("state.url and storage.url must be set together")
         return self
 
     @model_validator(mode="after")
     def _ports_of_their_own(self) -> Settings:
-        users: dict[int, str] = {}
+        keys_by_port: dict[int, str] = {}
         serving = self.serving
         ports = {
             "http.port": self.http.port,
@@ -430,27 +430,27 @@ class Settings(_Group):
             "serving.grpc_port": serving.grpc_port,
         }
         for key, port in ports.items():
-            other = users.setdefault(port, key) if port else key
-            if other != key:
-                raise ValueError(f"{other} and {key} are both {port}: each needs its own port")
+            other_key = keys_by_port.setdefault(port, key) if port else key
+            if other_key != key:
+                raise ValueError(f"{other_key} and {key} are both {port}: each needs its own port")
         return self
 
 
 def deprecations(settings: Settings) -> list[tuple[str, str]]:
-    """Lists deprecated uses of settings, each with a hint."""
-    if not _has_password(settings.stream.redis_url):  # release 0.1 took it only here
+    """Returns a (message, hint) pair for each deprecated setting in use."""
+    if not _has_password(settings.stream.redis_url):  # the only option in release 0.1
         return []
-    hint = "Put it in a file, and set stream.redis_password_file to the path."
+    hint = "Move the password to a file, and set stream.redis_password_file to its path."
     return [("stream.redis_url contains a password", hint)]
 
 
 def single_node_settings(settings: Settings) -> list[str]:
-    """The settings that limit an installation to one node."""
+    """Returns the names of the settings whose values prevent running on multiple nodes."""
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
-    lacking = [name for name, value in stores.items() if value == "embedded"]
+    embedded_stores = [name for name, value in stores.items() if value == "embedded"]
     has_own_disks = bool(settings.storage.url) and not is_shared(settings.home)
-    is_set = settings.stream.checkpoint_dir or has_own_disks
-    return lacking if is_set else [*lacking, "stream.checkpoint_dir"]
+    has_local_checkpoints = settings.stream.checkpoint_dir or has_own_disks
+    return embedded_stores if has_local_checkpoints else [*embedded_stores, "stream.checkpoint_dir"]
 
 
 def load_settings(
@@ -458,10 +458,10 @@ def load_settings(
     environ: Mapping[str, str] | None = None,
     directory: Path | None = None,
 ) -> Settings:
-    """The effective settings: ``configs/base.yaml``, then a file, then the environment.
+    """Loads ``configs/base.yaml``, overridden by a settings file and then the environment.
 
-    Without ``config`` the file is the one in ``TONDO_CONFIG``, if any. ``home`` is relative to
-    ``directory``. Raises SettingsError naming the key and what it accepts.
+    ``config`` defaults to ``TONDO_CONFIG``. A relative ``home`` is resolved against ``directory``.
+    Raises SettingsError if a setting is unknown or invalid.
     """
     environ = os.environ if environ is None else environ
     file = config or environ.get(CONFIG_VARIABLE)
@@ -479,11 +479,13 @@ def load_settings(
 
 
 def _warn_of_misread(overrides: Mapping[str, Any], settings: Settings, file: str) -> None:
-    for path, value, used in misread_values(overrides, settings.model_dump(mode="json")):
+    for path, value, parsed in misread_values(overrides, settings.model_dump(mode="json")):
         key = ".".join(map(str, path))
         if value is not None:
-            _log.warning("%s: %s is %s, which is read as %g", file, key, str(value).lower(), used)
-        elif used not in ("", None) and not isinstance(used, dict):  # a group may be all comments
+            _log.warning("%s: %s is %s, which is read as %g", file, key, str(value).lower(), parsed)
+        elif parsed not in ("", None) and not isinstance(
+            parsed, dict
+        ):  # a group may be all comments
             _log.warning("%s: %s is blank, and is ignored", file, key)
 
 
@@ -500,7 +502,7 @@ def remote_endpoint() -> tuple[str, str] | None:
 
 
 def recorded_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
-    """The settings of a running platform, with defaults for those that its release did not have."""
+    """Parses a running platform's saved settings, filling in defaults for missing keys."""
     merged = {**_defaults(), "home": home}
     for name, default in merged.items():
         if isinstance(default, dict):
@@ -556,12 +558,12 @@ def format_overrides(settings: Settings) -> str:
 
 
 def _host(text: str) -> str:
-    scheme, mark, rest = text.partition("://")
-    return f"{scheme}{mark}{rest.rpartition('@')[2].partition('/')[0]}" if mark else text
+    scheme, separator, rest = text.partition("://")
+    return f"{scheme}{separator}{rest.rpartition('@')[2].partition('/')[0]}" if separator else text
 
 
 def variables() -> dict[str, str]:
-    """Every environment variable that is a setting, with its key: TONDO_HTTP_PORT → http.port."""
+    """Maps environment variables to setting keys, e.g. ``TONDO_HTTP_PORT`` to ``http.port``."""
     names = {f"{PREFIX}HOME": "home"}
     for group, field in Settings.model_fields.items():
         kind = field.annotation
@@ -581,7 +583,7 @@ def _read(path: Path) -> dict[str, Any]:
         data = read_yaml_text(path.read_text())
     except OSError as error:
         raise SettingsError(
-            f"settings file {path}: {error.strerror}", f"Start from one of {CONFIGS}/*.yaml."
+            f"settings file {path}: {error.strerror}", f"For examples, see {CONFIGS}/*.yaml."
         ) from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise SettingsError(
@@ -606,7 +608,8 @@ def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> d
         if isinstance(base[key], dict):
             if not isinstance(value, Mapping):
                 raise SettingsError(
-                    f"{source}: {key} is a group", f"Known: {', '.join(base[key])}."
+                    f"{source}: {key} is a group of settings and must be a mapping",
+                    f"Known: {', '.join(base[key])}.",
                 )
             value = _merge(base[key], value, source)
         merged[key] = value
@@ -628,12 +631,12 @@ def _with_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[
 
 
 def _settings_error(error: ValidationError) -> SettingsError:
-    first = error.errors()[0]
-    key, value = ".".join(str(part) for part in first["loc"][:2]), first.get("input")
+    issue = error.errors()[0]
+    key, value = ".".join(str(part) for part in issue["loc"][:2]), issue.get("input")
     variable = next((v for v, setting in variables().items() if setting == key), "")
     suffix = "" if isinstance(value, Mapping | BaseModel) else f" = {value!r}"
     alternative = f", or set {variable}" if variable else ""
     return SettingsError(
-        f"setting{f' {key}' if key else 's'}{suffix}: {first['msg'].removeprefix('Value error, ')}",
+        f"setting{f' {key}' if key else 's'}{suffix}: {issue['msg'].removeprefix('Value error, ')}",
         f"Set it in the --config file{alternative}. {_DEFAULTS} lists every key.",
     )

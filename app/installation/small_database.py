@@ -1,4 +1,4 @@
-"""Opens the small SQLite files beside the catalog, for one transaction at a time."""
+"""A transaction helper for auxiliary SQLite databases."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 @contextmanager
 def transaction(path: Path, schema: str) -> Iterator[sqlite3.Connection]:
-    """A transaction on a file, which is created if it is missing. Other processes may use it."""
+    """Opens a transaction on a SQLite file, creating it if needed. Safe across processes."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with closing(sqlite3.connect(path, timeout=10)) as db:
         db.execute("PRAGMA journal_mode = WAL")

@@ -1,6 +1,6 @@
-"""Finds the projects that a lake table belongs to, and keeps other projects from writing to it.
+"""Tracks which projects own each lake table, and prevents other projects from writing to it.
 
-A table has the rows of a source, its dead letters, a prediction log, or batch predictions.
+A table stores source rows, dead letters, a prediction log or batch predictions.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _KINDS = ("Chain", "ModelFamily", "Project", "Source")
 def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     """Raises Conflict if the resources would claim a table that another project owns.
 
-    Only sources can share a table. What is already applied stays valid.
+    Only sources can share a table. Resources that were already applied are not rejected.
     """
     if not any(each.kind in _KINDS for each in resources):
         return
@@ -35,18 +35,18 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
             continue
         if before.table_of_source.get(resource.name) == table:  # its project was renamed
             continue
-        batches = set() if before.of_sources(table) else before.of_batches(table)
-        if _excludes(after.of_derived(table) | batches, project):
+        batch_owners = set() if before.of_sources(table) else before.of_batches(table)
+        if _excludes(after.of_derived(table) | batch_owners, project):
             raise Conflict(
                 f"{resource.address}: the table {table} belongs to another project",
-                "Choose another name for table=.",
+                "Set the source's table= to a different name.",
             )
         dead_letters = f"{table}{DEAD_LETTERS}"
         if not before.of_sources(table) and _excludes(after.of_rows(dead_letters), project):
             raise Conflict(
                 f"{resource.address}: its dead letters would go to {dead_letters}, "
                 "which belongs to another project",
-                "Choose another name for table=.",
+                "Set the source's table= to a different name.",
             )
     new_logs = {log: project for log, project in after.logs.items() if log not in before.logs}
     for table in after.log_like_tables() if new_logs else ():
@@ -76,7 +76,7 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
 
 
 def batch_table(platform: Platform, project: str, name: str) -> str | None:
-    """The table with the batch predictions that a project wrote to ``name``, if there is one."""
+    """Resolves a project's batch prediction table name, or returns None if it does not exist."""
     return (
         _TableOwners(platform).batch_table(project, name) if project and platform.has_lake else None
     )
@@ -87,7 +87,7 @@ def _excludes(owners: set[str], project: str) -> bool:
 
 
 def _table_of(resource: Resource) -> str:
-    """The lake table of a source; empty for other resources, and for external tables."""
+    """Returns a source's lake table name, or "" for external sources and other resources."""
     source = resource.spec["definition"] if resource.kind == "Source" else {}
     return str(source.get("table", "")) if source.get("at") is None else ""
 
@@ -99,25 +99,26 @@ class _TableOwners:
         self._platform = platform
         with platform.catalog() as catalog:
             current, former = catalog.resources(*_KINDS), catalog.replaced("Source")
-        resources = {each.address: each for each in (*current, *added)}.values()
+        resources = {resource.address: resource for resource in (*current, *added)}.values()
         self._projects = {r.name if r.kind == "Project" else r.project for r in resources} - {""}
-        self._former = {_table_of(each): each.project for each in former}
+        self._former = {_table_of(resource): resource.project for resource in former}
         self._current = defaultdict[str, set[str]](set)
         self.table_of_source: dict[str, str] = {}
-        for each in resources:
-            if table := _table_of(each):
-                self._current[table].add(each.project)
-                self.table_of_source[each.name] = table
+        for resource in resources:
+            if table := _table_of(resource):
+                self._current[table].add(resource.project)
+                self.table_of_source[resource.name] = table
         self.logs = {
-            table_name(name): home for name, home in prediction_log_projects(resources).items()
+            table_name(name): project
+            for name, project in prediction_log_projects(resources).items()
         }
 
     def of_sources(self, table: str) -> set[str]:
-        """The projects with a source on the table, or else the last one that had one."""
+        """Returns the projects whose sources use the table, falling back to its previous owner."""
         return (self._current.get(table) or {self._former.get(table, "")}) & self._projects
 
     def of_batches(self, table: str) -> set[str]:
-        """The project that wrote batch predictions to the table."""
+        """Returns the project that wrote batch predictions to the table, if any, as a set."""
         if table not in self._tables:
             return set()
         summary = self._platform.lake().describe(table).summary
@@ -132,12 +133,12 @@ class _TableOwners:
         return self.of_derived(table) or self.of_rows(table) or self.of_prefix(table)
 
     def batch_table(self, project: str, name: str) -> str | None:
-        """The table that the project calls ``name``, among those with its batch predictions."""
+        """Resolves a project-relative table name to its stored name, or returns None."""
         tables = (each for each in self._tables if name in (each, without_prefix(project, each)))
         return next((t for t in sorted(tables, key=len) if project in self.of_rows(t)), None)
 
     def of_derived(self, table: str) -> set[str]:
-        """The projects whose dead letters or logged predictions go to the table."""
+        """Returns the projects that use the table for dead letters or a prediction log."""
         if table.endswith(DEAD_LETTERS):
             return self.of_sources(table.removesuffix(DEAD_LETTERS))
         return {self.logs.get(family_table(table), "")} & self._projects
@@ -147,7 +148,7 @@ class _TableOwners:
         return {each for each in self._projects if prefix_for(each) == prefix_of(table)}
 
     def log_like_tables(self) -> list[str]:
-        """The existing and declared tables with a name that a prediction log could have."""
+        """Returns the existing or declared tables whose names have the prediction log prefix."""
         tables = self._tables | self._current.keys()
         return sorted(each for each in tables if each.startswith(LOG_PREFIX))
 
@@ -157,4 +158,4 @@ class _TableOwners:
 
 
 TABLE_PROJECT = f"{MARK_PREFIX}project"
-"""The summary key for the project that a table of batch predictions counts towards."""
+"""The table summary key that records which project owns a batch prediction table."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class TableSize:
-    """The size of a lake table; ``bytes`` counts its files, 0 if there are none."""
+    """A lake table's row count and total file size in bytes."""
 
     rows: int
     bytes: int = 0

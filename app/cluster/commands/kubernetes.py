@@ -12,13 +12,13 @@ from tondo.app.terminal.output import note, say
 
 
 def kubernetes(
-    folder: Annotated[Path, typer.Argument(help="Where to write the files.")] = Path("kubernetes"),
+    folder: Annotated[Path, typer.Argument(help="The output folder.")] = Path("kubernetes"),
     config: Annotated[
         Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
     ] = None,
-    image: Annotated[str, typer.Option(help="The name of the image, with its registry.")] = "tondo",
+    image: Annotated[str, typer.Option(help="The image name, including its registry.")] = "tondo",
 ) -> None:
-    """Write manifests for KubeRay and a Dockerfile from the settings."""
+    """Generate KubeRay manifests and a Dockerfile from the settings."""
     from tondo.app.cluster.service.kubernetes.export import export, head_redis
     from tondo.app.cluster.service.kubernetes.pod_settings import WEBHOOK
     from tondo.app.installation.settings import load_settings
@@ -27,9 +27,9 @@ def kubernetes(
     exported = export(settings, folder, image)
     for path in exported.files:
         say(str(path))
-    files = {"ray-token": "$HOME/.ray/auth_token"}
-    files |= {name: shlex.quote(path) for name, path in exported.secrets.items()}
-    secret_flags = " ".join(f"--from-file={name}={path}" for name, path in files.items())
+    secret_files = {"ray-token": "$HOME/.ray/auth_token"}
+    secret_files |= {name: shlex.quote(path) for name, path in exported.secrets.items()}
+    secret_flags = " ".join(f"--from-file={name}={path}" for name, path in secret_files.items())
     if settings.alerts.webhook_url:
         secret_flags += f' --from-literal={WEBHOOK}="${WEBHOOK}"'
     note(f"create the secret: kubectl create secret generic tondo {secret_flags}")

@@ -1,4 +1,4 @@
-"""``tondo up, restart, down, env``."""
+"""The ``tondo up``, ``restart``, ``down`` and ``env`` commands."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ def up(
 
     use_config(config)
     with progress("up") as advance:
-        started = bring_up(platform(), address, advance)
-    say(started)
+        summary = bring_up(platform(), address, advance)
+    say(summary)
     cluster = platform().cluster()
     if cluster is not None:
         if platform().settings.http.api != "off":
             note("open the console: tondo console")
         variables = cluster.ray_cli_environment.items()
-        exported = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
-        note(f"for Ray's commands: export {exported}")
+        assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
+        note(f"for Ray's commands: export {assignments}")
     if block:
         from tondo.app.cluster.service.down import await_stop
 
@@ -57,7 +57,7 @@ def restart(
         typer.Option("--config", help="A settings file; defaults to the one `up` used."),
     ] = None,
 ) -> None:
-    """Replace the platform's processes, for instance after an upgrade or with new settings.
+    """Restart the platform's processes, for example after an upgrade or a settings change.
 
     Predictions are still served during the restart.
     """
@@ -74,8 +74,8 @@ def down() -> None:
     from tondo.app.cluster.service.down import down as take_down
 
     with progress("down") as advance:
-        stopped = take_down(platform(), advance)
-    say(stopped)
+        summary = take_down(platform(), advance)
+    say(summary)
 
 
 def env(
@@ -83,9 +83,9 @@ def env(
         Path | None, typer.Option("--config", help="A settings file; overrides the defaults.")
     ] = None,
 ) -> None:
-    """Print the variables that each machine of a cluster needs before Ray starts.
+    """Print the environment variables to set on each cluster node before starting Ray.
 
-    For a shell: eval "$(tondo env)".
+    To set them in your shell, run: eval "$(tondo env)".
     """
     from tondo.app.installation.node_environment import machine_environment
     from tondo.app.installation.settings import load_settings

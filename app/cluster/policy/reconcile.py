@@ -1,4 +1,4 @@
-"""Computes the actions that turn the observed state into the desired one: a pure function."""
+"""Pure reconciliation logic: compares desired and observed state and returns actions."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A model that the replicas should serve; ``tier`` 1 has the highest priority.
+    """A model version that the replicas should serve.
 
-    Each arm is served under its own name. The main model's ``split`` divides requests among the
-    arms.
+    ``tier`` is its priority, with 1 the highest. Each rollout or experiment arm is served under a
+    separate name, and the main model's ``split`` divides traffic among the arms.
     """
 
     model: str
@@ -38,10 +38,14 @@ class Served:
 
 @dataclass(frozen=True, slots=True)
 class Desired:
-    """The desired state: deployments, the feature services' digest, and named actors.
+    """The desired cluster state.
 
-    ``own`` lists the models that need dedicated replicas. ``arms`` maps models to their experiment
-    arms.
+    Attributes:
+        deployments: All deployments in the catalog.
+        services: A digest of the feature services.
+        actors: The names of the actors that should be running.
+        own: The models that need dedicated replicas.
+        arms: The arms of running experiments, keyed by model.
     """
 
     deployments: tuple[Deployment, ...] = ()
@@ -55,11 +59,16 @@ class Desired:
 class Observed:
     """The observed cluster state.
 
-    ``targets`` maps each deployment to its candidate, or to the reason it has none. ``pushed``,
-    ``pushed_services`` and ``generation`` describe the last push to the replicas. ``replicas`` is
-    None while Serve is not responding. ``actors`` are the live actors, and ``crowded`` is the
-    subset that should move to another node. ``own`` holds the dedicated replicas, or None if
-    unknown.
+    Attributes:
+        progress: Each deployment's stored rollout progress.
+        targets: Each deployment's candidate version, or the reason it could not be resolved.
+        pushed: The models in the last push to the replicas.
+        pushed_services: The feature service digest in the last push.
+        generation: The generation number of the last push.
+        replicas: Each replica's models, or None if Serve is not responding.
+        actors: The names of the running actors.
+        crowded: The running actors that should move to another node.
+        own: The dedicated replicas by model, or None if their state is unknown.
     """
 
     progress: Mapping[str, RolloutProgress] = field(default_factory=dict)
@@ -75,7 +84,7 @@ class Observed:
 
 @dataclass(frozen=True, slots=True)
 class Validate:
-    """Check a candidate's package in a child process and store the verdict."""
+    """An action that validates a candidate's package in a subprocess and stores the verdict."""
 
     deployment: str
     family: str
@@ -84,7 +93,10 @@ class Validate:
 
 @dataclass(frozen=True, slots=True)
 class Push:
-    """Push the state to every replica; ``services`` is the digest of the feature services."""
+    """An action that sends the desired state to every replica.
+
+    ``services`` is a digest of the feature services.
+    """
 
     models: tuple[Served, ...]
     services: str
@@ -92,21 +104,21 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class StartActor:
-    """Start a named actor unless it is already running."""
+    """An action that starts a named actor if it is not already running."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class StopActor:
-    """Stop a named actor that is no longer needed, or runs on the wrong node."""
+    """An action that stops a named actor that is no longer needed or is on the wrong node."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class MoveOwn:
-    """Move a model's dedicated replicas to their next stage."""
+    """An action that advances a model's dedicated replicas to the next lifecycle stage."""
 
     model: str
     to: Stage
@@ -115,7 +127,10 @@ class MoveOwn:
 
 @dataclass(frozen=True, slots=True)
 class Remember:
-    """Save a deployment's progress if the stored value still equals ``before``."""
+    """An action that saves a deployment's rollout progress.
+
+    This is a compare-and-swap: nothing is written unless the stored progress equals ``before``.
+    """
 
     deployment: str
     progress: RolloutProgress
@@ -132,8 +147,8 @@ def reconcile(
 
     Actions are safe to lose or repeat: the next call returns whatever is still outstanding.
     """
-    by_name = sorted(desired.deployments, key=lambda each: each.name)
-    owners = {each.model: each.name for each in reversed(by_name)}  # of several, the first by name
+    deployments = sorted(desired.deployments, key=lambda each: each.name)
+    owners = {each.model: each.name for each in reversed(deployments)}  # the first by name wins
     states: dict[str, RolloutProgress] = {}
     for deployment in desired.deployments:
         target = observed.targets.get(deployment.name, f"{deployment.family} has no version yet")
@@ -147,18 +162,22 @@ def reconcile(
         if owner != deployment.name:
             hint = f"Use a different model name, or run: tondo delete Deployment/{deployment.name}"
             states[deployment.name] = replace(states[deployment.name], hint=hint)
-    served = _models(desired, states)
-    dedicated = desired.own & {each.model for each in served}
+    served_models = _models(desired, states)
+    dedicated_models = desired.own & {each.model for each in served_models}
     if observed.own is not None:
         for deployment in desired.deployments:
-            placement = served_by(deployment.model in dedicated, observed.own.get(deployment.model))
+            placement = served_by(
+                deployment.model in dedicated_models, observed.own.get(deployment.model)
+            )
             states[deployment.name] = replace(states[deployment.name], apart=placement)
     return (
         *_progress_actions(states, observed),
         *_validate_actions(desired, states),
-        *_push_actions(served, desired.services, observed),
+        *_push_actions(served_models, desired.services, observed),
         *_dedicated_replica_actions(
-            dedicated, observed.own, {each.model: each.needs for each in reversed(by_name)}
+            dedicated_models,
+            observed.own,
+            {each.model: each.needs for each in reversed(deployments)},
         ),
         *map(StartActor, sorted(desired.actors - observed.actors)),
         *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
@@ -188,43 +207,56 @@ def _push_actions(
     is_pushed = (observed.pushed, observed.pushed_services) == (models, services)
     replicas = observed.replicas or ()
     if not is_pushed or any(
-        _is_out_of_sync(models, each, observed.generation) for each in replicas
+        _is_out_of_sync(models, replica, observed.generation) for replica in replicas
     ):
         yield Push(models, services)
 
 
 def _dedicated_replica_actions(
-    desired: frozenset[str], present: Mapping[str, Own] | None, needs: Mapping[str, Needs]
+    desired: frozenset[str], existing: Mapping[str, Own] | None, needs: Mapping[str, Needs]
 ) -> Iterator[Action]:
-    if present is None:
+    if existing is None:
         return
-    for model in sorted(desired | present.keys()):
-        needed, replicas = needs.get(model, NO_RESOURCES), present.get(model)
-        stage = next_stage(model in desired, replicas, needed)
+    for model in sorted(desired | existing.keys()):
+        resources, replicas = needs.get(model, NO_RESOURCES), existing.get(model)
+        stage = next_stage(model in desired, replicas, resources)
         if stage is not None:
             # Running replicas keep their current resources until they stop.
-            yield MoveOwn(model, stage, needed if replicas is None else replicas.needs)
+            yield MoveOwn(model, stage, resources if replicas is None else replicas.needs)
 
 
 def _models(desired: Desired, states: Mapping[str, RolloutProgress]) -> tuple[Served, ...]:
-    chosen: dict[str, tuple[Served, ...]] = {}
+    versions_by_model: dict[str, tuple[Served, ...]] = {}
     for deployment in sorted(desired.deployments, key=lambda each: each.name, reverse=True):
         experiment = desired.arms.get(deployment.model)
-        if served := _served_versions(deployment, states[deployment.name], experiment):
-            chosen[deployment.model] = served
-    return tuple(served for model in sorted(chosen) for served in chosen[model])
+        if served_model := _served_versions(deployment, states[deployment.name], experiment):
+            versions_by_model[deployment.model] = served_model
+    return tuple(
+        served_model
+        for model in sorted(versions_by_model)
+        for served_model in versions_by_model[model]
+    )
 
 
 def _served_versions(
     deployment: Deployment, progress: RolloutProgress, experiment: ServedArms | None
 ) -> tuple[Served, ...]:
-    """Returns the current version plus any rollout candidate or, failing that, experiment arms."""
-    pushed, new, spec, tier = progress.pushed, progress.beside, deployment.rollout, deployment.tier
-    if pushed is None:
+    """Returns the versions to serve for a deployment.
+
+    These are the current version plus either the rollout candidate or, if no rollout is in
+    progress, the experiment arms.
+    """
+    current_version, new_version, spec, tier = (
+        progress.pushed,
+        progress.beside,
+        deployment.rollout,
+        deployment.tier,
+    )
+    if current_version is None:
         return ()
-    current = Served(deployment.model, pushed.version, pushed.digest, tier)
-    stage = None if new is None else stage_at(spec, progress.stage)
-    if new is None or spec is None or stage is None:
+    current = Served(deployment.model, current_version.version, current_version.digest, tier)
+    stage = None if new_version is None else stage_at(spec, progress.stage)
+    if new_version is None or spec is None or stage is None:
         if experiment is None:
             return (current,)
         split = replace(experiment.split, late_us=deployment.late_us)
@@ -233,24 +265,25 @@ def _served_versions(
         )
         return replace(current, split=split), *arms
     name = serving_name(deployment.model, stage.arm)
-    candidate = Served(name, new.version, new.digest, tier, stage.arm)
+    candidate = Served(name, new_version.version, new_version.digest, tier, stage.arm)
     if progress.phase == STAGING:
         return current, candidate
-    salt = f"{deployment.name}:{new.version}"
+    salt = f"{deployment.name}:{new_version.version}"
     split = split_of(spec, stage, deployment.model, salt, deployment.late_us)
     return replace(current, split=split), candidate
 
 
 def _is_out_of_sync(models: Sequence[Served], replica: Replica, generation: int) -> bool:
-    """Returns whether a replica's state differs from the last push or predates it.
+    """Returns whether a replica needs the desired state pushed again.
 
-    A model that it rejected with a reason does not count: pushing again would not help.
+    A version mismatch is ignored if the replica reported a load error, since another push would not
+    fix it.
     """
-    if set(replica) != {served.model for served in models}:
+    if set(replica) != {model.model for model in models}:
         return True
-    slots = ((served, replica[served.model]) for served in models)
+    slots = ((model, replica[model.model]) for model in models)
     return any(
         slot.generation < generation
-        or (not slot.reason and (slot.version, slot.digest) != (served.version, served.digest))
-        for served, slot in slots
+        or (not slot.reason and (slot.version, slot.digest) != (model.version, model.digest))
+        for model, slot in slots
     )

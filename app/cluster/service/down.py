@@ -1,4 +1,4 @@
-"""``tondo down``: stops only what ``up`` started, gracefully if possible."""
+"""Implements ``tondo down``, which gracefully stops the processes that ``tondo up`` started."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ from tondo.features.system.ray_internals import disconnect
 _STEPS = 3
 _GRACE_SECONDS = 15.0
 _POLL_SECONDS = 0.1
-_LOG, _COUNTS = "the prediction log", "the counts of tondo slo"
+_LOG, _COUNTS = "the prediction log", "the SLO request counts"
 
 
 def down(platform: Platform, report: ProgressCallback) -> str:
-    """Stops every process of the cluster; returns a summary, and any warnings.
+    """Stops the platform and returns a summary, followed by any warnings.
 
-    Raises Unavailable, naming the processes that did not stop.
+    Raises Unavailable if some processes cannot be stopped.
     """
     cluster = read_cluster(platform.home.cluster)
     if cluster is None:
@@ -48,7 +48,7 @@ def down(platform: Platform, report: ProgressCallback) -> str:
 
 
 def _stop(platform: Platform, cluster: Cluster, report: ProgressCallback) -> str:
-    report("finishing work in flight", 0, _STEPS)
+    report("draining in-flight work", 0, _STEPS)
     is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
     warnings = _drain(cluster, platform) if is_running else []
     return "\n".join([_stop_or_detach(platform.home, cluster, report), *warnings])
@@ -65,26 +65,27 @@ def _stop_or_detach(home: Home, cluster: Cluster, report: ProgressCallback) -> s
     return (
         f"down: {stopped_count} processes stopped"
         if stopped_count
-        else "nothing to do: it had already stopped"
+        else "nothing to do: the platform had already stopped"
     )
 
 
 def await_stop(home: Home) -> None:
-    """Waits for SIGTERM, Ctrl-C or ``tondo down``.
+    """Blocks until SIGTERM, Ctrl-C or ``tondo down``.
 
-    Raises Unavailable if Ray dies instead, so that a service manager starts the platform again.
+    Raises Unavailable if Ray exits unexpectedly, so that a service manager can restart the
+    platform.
     """
     disconnect()  # a connected process would be killed together with Ray
-    stop = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stop.set())
-    while running_cluster(home.cluster) and not stop.wait(1.0):
+    stop_requested = threading.Event()
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signum, lambda *_: stop_requested.set())
+    while running_cluster(home.cluster) and not stop_requested.wait(1.0):
         pass
     # `tondo down` removes the cluster file once Ray has exited.
     for _ in range(int(_GRACE_SECONDS)):
-        if not home.cluster.exists() or stop.wait(1.0):
+        if not home.cluster.exists() or stop_requested.wait(1.0):
             return
-    raise Unavailable("Ray exited unexpectedly", f"Read {home.ray_log}.")
+    raise Unavailable("Ray exited unexpectedly", f"See {home.ray_log} for details.")
 
 
 def _drain(cluster: Cluster, platform: Platform) -> list[str]:
@@ -92,15 +93,17 @@ def _drain(cluster: Cluster, platform: Platform) -> list[str]:
 
     Returns warnings about records that may be incomplete, and jobs that will be interrupted.
     """
-    unsaved, open_jobs = [_LOG, _COUNTS], list[str]()
-    # In a thread, because connecting to a head that dies meanwhile blocks forever inside Ray.
-    request = threading.Thread(
-        target=_run_shutdown_steps, args=[cluster, platform, unsaved.remove, open_jobs], daemon=True
+    unflushed_logs, open_jobs = [_LOG, _COUNTS], list[str]()
+    # Use a thread, because Ray blocks forever if the head dies while we are connecting.
+    thread = threading.Thread(
+        target=_run_shutdown_steps,
+        args=[cluster, platform, unflushed_logs.remove, open_jobs],
+        daemon=True,
     )
-    request.start()
-    while request.is_alive() and cluster.alive():
-        request.join(_POLL_SECONDS)
-    warnings = [f"the last requests may be missing from {record}" for record in unsaved]
+    thread.start()
+    while thread.is_alive() and cluster.alive():
+        thread.join(_POLL_SECONDS)
+    warnings = [f"the last requests may be missing from {log_name}" for log_name in unflushed_logs]
     if open_jobs:
         warnings.append(f"these jobs were interrupted: {', '.join(open_jobs)}")
     return [f"warning: {warning}" for warning in warnings]
@@ -121,22 +124,22 @@ def _run_shutdown_steps(
     from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):
-        ray, places = connect(cluster), platform.settings.serving.places
-        levels, has_replica_counts = SloLedger(platform.home.levels), False
+        ray, pools = connect(cluster), platform.settings.serving.places
+        ledger, has_replica_counts = SloLedger(platform.home.levels), False
         with contextlib.suppress(Exception):
-            stop_answering(places)
+            stop_answering(pools)
         with contextlib.suppress(Exception):
             has_replica_counts = add_replica_counts(
-                platform.clock, platform.settings, levels, has_reporting_proxies()
+                platform.clock, platform.settings, ledger, has_reporting_proxies()
             )
-        if flush_and_stop(ray, places, remove=not cluster.owned):
+        if flush_and_stop(ray, pools, remove=not cluster.owned):
             on_saved(_LOG)
         with contextlib.suppress(Exception):
             end_other_services()
-        if read_last_counts(platform.clock, levels) and has_replica_counts:
+        if read_last_counts(platform.clock, ledger) and has_replica_counts:
             on_saved(_COUNTS)
     with contextlib.suppress(Exception):
-        if cluster.owned:  # all its jobs end with it
+        if cluster.owned:  # stopping Ray kills all its jobs
             open_jobs += open_user_jobs(cluster)
         else:
             stop_chores(cluster)
@@ -145,17 +148,17 @@ def _run_shutdown_steps(
 
 
 def tear_down_cluster(home: Home, cluster: Cluster) -> int:
-    """Stops a cluster's remaining processes and removes its record; returns their number.
+    """Terminates a cluster's remaining processes and deletes the cluster file.
 
-    Raises Unavailable, naming the processes that did not stop.
+    Returns the number of processes stopped. Raises Unavailable if any are still running.
     """
     count = len(processes_of(cluster))
     if same_process(cluster.pid, cluster.started_at):
         terminate_processes([psutil.Process(cluster.pid)], _GRACE_SECONDS)
     survivors = terminate_processes(processes_of(cluster), grace_s=5.0)
     if survivors:
-        names = ", ".join(str(process.pid) for process in survivors)
-        raise Unavailable(f"these processes did not stop: {names}", "Inspect them with ps.")
+        pids = ", ".join(str(process.pid) for process in survivors)
+        raise Unavailable(f"these processes did not stop: {pids}", "Inspect them with ps.")
     shutil.rmtree(haproxy_folder(cluster.id), ignore_errors=True)
     home.cluster.unlink(missing_ok=True)
     return count

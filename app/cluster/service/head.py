@@ -1,4 +1,4 @@
-"""Builds the Ray head's command and environment, and starts it for ``tondo up``."""
+"""Configures and starts the Ray head process for ``tondo up``."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tondo.features.system.ray_internals import HEAD_PROGRAM
 
 _START_SECONDS = 90.0
 _POLL_SECONDS = 0.1
-# Of a socket path's 97 characters, the folder, Ray's node id and the socket's name take 81.
+# Socket paths are limited to 97 characters; our folder, the node id and the socket name use 81.
 _MAX_TEMP_DIR_LENGTH = 15
 _READY_MARKER = "This command will now block"
 _OVERRIDABLE = (
@@ -36,30 +36,33 @@ _OVERRIDABLE = (
     "RAY_worker_maximum_startup_concurrency",
     "RAY_worker_niceness",
 )
-"""Variables that the user may override. Tondo's values for all others are required."""
+"""Environment variables for which the user's value takes precedence over Tondo's."""
 _START = ("start", "--head", "--block", "--disable-usage-stats")
 
 
 def haproxy_folder(cluster_id: str) -> Path:
-    """Returns HAProxy's socket folder, outside the home to fit the 97-character path limit."""
+    """Returns the folder for HAProxy's sockets.
+
+    It is in the temporary directory because socket paths are limited to 97 characters.
+    """
     temp_dir = Path(tempfile.gettempdir())
     parent = temp_dir if len(str(temp_dir)) < _MAX_TEMP_DIR_LENGTH else Path("/tmp")
     return parent / f"tondo-{cluster_id}"
 
 
 def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
-    """The environment that every process of the cluster inherits, including jobs."""
+    """Returns the environment variables inherited by all cluster processes and jobs."""
     from tondo.serving.environment import serve_environment
 
     # Do not inherit another cluster's address.
     excluded_prefixes = ("TONDO_", "RAY_ADDRESS", "RAY_API_SERVER_ADDRESS")
     home, training = platform.home, platform.settings.training
     secrets = save_provider_secrets(home.gateway, home.provider_secrets, os.environ)
-    withheld = secrets - set(training.variables.split(","))
-    inherited = {
+    excluded_secrets = secrets - set(training.variables.split(","))
+    inherited_variables = {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(excluded_prefixes) and name not in withheld
+        if not name.startswith(excluded_prefixes) and name not in excluded_secrets
     }
     serving = platform.settings.serving
     serve_variables = serve_environment(
@@ -70,7 +73,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         fallback_ports=(free_port(), free_port()),
     )
     return {
-        **with_tondo_on_path(inherited),
+        **with_tondo_on_path(inherited_variables),
         **serve_variables,
         **client_environment(),
         CLUSTER_VARIABLE: cluster_id,
@@ -83,8 +86,8 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         "RAY_API_SERVER_ADDRESS": f"http://127.0.0.1:{platform.settings.dashboard.port}",
         # Ray's dashboard lists training runs on the cluster, with their workers and logs.
         "RAY_TRAIN_ENABLE_STATE_TRACKING": "1",
-        # Tondo has many actors that reserve no CPU. Ray warns of more than four for each worker
-        # that it may start at a time.
+        # Tondo has many actors that reserve no CPU. Ray logs a warning when the number of workers
+        # exceeds four times this value.
         "RAY_worker_maximum_startup_concurrency": str(platform.settings.ray.num_cpus),
         # `down` flushes memory to disk before it stops Ray; a drain would only add a delay.
         "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",
@@ -95,10 +98,10 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
 
 
 def client_environment() -> dict[str, str]:
-    """The variables that a process needs to reach the cluster: loopback, and Ray's token.
+    """Returns the environment variables needed to connect and authenticate to the cluster.
 
-    Ray's default token file is used, so that Ray's own commands find it with
-    ``RAY_AUTH_MODE=token``. A token or path that the user has set is passed on.
+    Unless the user has set a token or token path, Ray's default token file is used, so the Ray CLI
+    only needs ``RAY_AUTH_MODE=token``.
     """
     names = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN")
     inherited = {name: os.environ[name] for name in names if name in os.environ}
@@ -128,7 +131,7 @@ def head_command(platform: Platform) -> list[str]:
 
 
 def ensure_token() -> None:
-    """Creates Ray's token if there is none, readable by its owner only."""
+    """Creates Ray's auth token file with owner-only permissions, if no token is configured."""
     os.environ.update(client_environment())
     quiet_ray()
     has_custom_token = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
@@ -142,7 +145,7 @@ def ensure_token() -> None:
 
 
 def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
-    """Starts the head in its own session; ``await_head`` waits until it is up."""
+    """Launches the Ray head in a new session. Call ``await_head`` to wait until it is ready."""
     haproxy_folder(cluster_id).mkdir(mode=0o700, exist_ok=True)
     with platform.home.ray_log.open("wb") as log:
         process = subprocess.Popen(
@@ -159,8 +162,8 @@ def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
 
 def is_starting(log: Path, cluster: Cluster) -> bool:
     """Returns whether the head is still starting and has not yet timed out."""
-    is_new = time.time() < cluster.started_at + _START_SECONDS
-    return is_new and log.exists() and not _is_up(log)
+    is_within_timeout = time.time() < cluster.started_at + _START_SECONDS
+    return is_within_timeout and log.exists() and not _is_up(log)
 
 
 def _is_up(log: Path) -> bool:
@@ -168,24 +171,24 @@ def _is_up(log: Path) -> bool:
 
 
 def await_head(log: Path, cluster: Cluster) -> None:
-    """Waits until the head is up.
+    """Waits until the Ray head is ready.
 
-    Raises Unavailable with the end of its log if it dies or takes too long.
+    Raises Unavailable if the process exits or startup times out.
     """
     deadline = time.monotonic() + _START_SECONDS
     if not is_starting(log, cluster):
         return
     while not _is_up(log):
         if not cluster.alive():
-            raise Unavailable(f"Ray did not start: {_last_line(log)}", f"Read {log}.")
+            raise Unavailable(f"Ray did not start: {_last_line(log)}", f"See {log} for details.")
         if time.monotonic() > deadline:
             raise Unavailable(
                 f"Ray did not start within {_START_SECONDS:.0f} s",
-                f"Try again when this machine is less busy, or read {log}.",
+                f"Try again when this machine is less busy, or see {log} for details.",
             )
         time.sleep(_POLL_SECONDS)
 
 
 def _last_line(log: Path) -> str:
     lines = log.read_text(errors="replace").strip().splitlines()
-    return lines[-1] if lines else "its process exited"
+    return lines[-1] if lines else "the process exited without output"

@@ -18,20 +18,20 @@ from tondo.app.installation.services import (
 )
 
 _RESUME_TIMEOUT_S = 300.0
-"""``tondo up`` must return even if the cluster has no room for a service."""
+"""Prevents ``tondo up`` from hanging when the cluster lacks the resources for a service."""
 
 
 def replace_running_services(platform: Platform, cluster: Cluster) -> None:
-    """Replaces the processes of the services that are running. Raises Unavailable."""
+    """Redeploys the optional services that are running. Raises Unavailable on failure."""
     for service in running_services():
         set_started(platform.home, service, True)  # earlier releases kept no record
         _deploy(platform, cluster, service)
 
 
 def resume_services(platform: Platform) -> list[str]:
-    """Starts the services that should be running but are not, and returns a line about each.
+    """Starts any enabled services that are not running, and returns a status line for each.
 
-    A failure is reported, not raised, since it must not stop the predictions.
+    Failures are returned as warnings so that they do not prevent serving predictions.
     """
     try:
         services = started_services(platform.home)
@@ -48,8 +48,8 @@ def _resume(platform: Platform, cluster: Cluster, service: Service) -> str:
     try:
         _deploy(platform, cluster, service, _RESUME_TIMEOUT_S)
     except Exception as error:  # also a missing extra, and Ray's own errors
-        retry = f"Once that is fixed, run: {service.command} start"
-        return f"warning: the {service.title} is down: {failure_of(error).why}. {retry}"
+        hint = f"Once that is fixed, run: {service.command} start"
+        return f"warning: the {service.title} is down: {failure_of(error).why}. {hint}"
     return f"started the {service.title}"
 
 

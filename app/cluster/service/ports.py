@@ -1,4 +1,4 @@
-"""The ports that the platform needs, and the processes that hold them."""
+"""Checks that the platform's TCP ports are available."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.app.installation.settings import Settings
 
 @dataclass(frozen=True, slots=True)
 class RequiredPort:
-    """A port that ``up`` will listen on, its purpose, and the variable that changes it."""
+    """A port that the platform listens on, and the environment variable that configures it."""
 
     port: int
     purpose: str
@@ -24,35 +24,35 @@ class RequiredPort:
 
 
 def required_ports(settings: Settings) -> tuple[RequiredPort, ...]:
-    """The fixed ports of an installation."""
+    """Returns the fixed ports that the platform listens on."""
     serving, host = settings.serving, settings.http.host
     haproxy_metrics = "TONDO_SERVING_HAPROXY_METRICS_PORT", "0.0.0.0"
     haproxy_stats = "TONDO_SERVING_HAPROXY_STATS_PORT", "0.0.0.0"
     rpc = RequiredPort(serving.grpc_port, "gRPC", "TONDO_SERVING_GRPC_PORT", host)
     return (
         RequiredPort(settings.http.port, "predictions", "TONDO_HTTP_PORT", host),
-        RequiredPort(settings.ray.port, "Ray's head", "TONDO_RAY_PORT"),
+        RequiredPort(settings.ray.port, "the Ray head", "TONDO_RAY_PORT"),
         RequiredPort(settings.dashboard.port, "the Ray dashboard", "TONDO_DASHBOARD_PORT"),
         RequiredPort(settings.metrics.port, "metrics", "TONDO_METRICS_PORT"),
-        RequiredPort(serving.haproxy_metrics_port, "HAProxy's metrics", *haproxy_metrics),
-        RequiredPort(serving.haproxy_stats_port, "HAProxy's stats", *haproxy_stats),
+        RequiredPort(serving.haproxy_metrics_port, "HAProxy metrics", *haproxy_metrics),
+        RequiredPort(serving.haproxy_stats_port, "HAProxy stats", *haproxy_stats),
         *((rpc,) if serving.grpc_port else ()),
     )
 
 
 def check_ports(settings: Settings) -> None:
-    """Raises Conflict for the first needed port that is taken, naming the process."""
-    for needed in required_ports(settings):
-        if not is_free(needed.port, needed.host):
+    """Raises Conflict if a required port is in use. The error identifies the process using it."""
+    for required in required_ports(settings):
+        if not is_free(required.port, required.host):
             raise Conflict(
-                f"port {needed.port}, for {needed.purpose}, is in use by "
-                f"{describe_port_owner(needed.port)}",
-                f"Stop that process, or choose another port: {needed.variable}=…",
+                f"port {required.port}, for {required.purpose}, is in use by "
+                f"{describe_port_owner(required.port)}",
+                f"Stop that process, or choose another port: {required.variable}=…",
             )
 
 
 def is_free(port: int, host: str = "127.0.0.1") -> bool:
-    """Whether a process can listen on the port now."""
+    """Returns whether a port is available for listening."""
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         # A port with connections only in TIME_WAIT is free.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -69,10 +69,10 @@ def is_free(port: int, host: str = "127.0.0.1") -> bool:
 
 
 def free_port() -> int:
-    """A port that was free a moment ago, for services that need no fixed port.
+    """Returns a random unused port, without reserving it.
 
-    It is below 32,768, because the system may give a higher port to an outgoing connection before
-    the service listens on it.
+    The port is below the ephemeral range (32,768 and up), so the OS cannot assign it to an outgoing
+    connection before the caller binds it.
     """
     while True:
         port = random.randrange(20_000, 32_768)
@@ -81,14 +81,14 @@ def free_port() -> int:
 
 
 def describe_port_owner(port: int) -> str:
-    """Describes the process listening on a port, if this user can see it."""
+    """Returns the name and pid of the process listening on a port, or a generic description."""
     try:
-        listening = [c for c in psutil.net_connections("tcp") if c.status == psutil.CONN_LISTEN]
+        listeners = [c for c in psutil.net_connections("tcp") if c.status == psutil.CONN_LISTEN]
     except psutil.Error:
         return "another process"
-    pid = next((c.pid for c in listening if c.pid and c.laddr and c.laddr.port == port), None)
+    pid = next((c.pid for c in listeners if c.pid and c.laddr and c.laddr.port == port), None)
     if pid is None:
-        return "a process that this user cannot see"
+        return "an unknown process"
     try:
         return f"{psutil.Process(pid).name()} (process {pid})"
     except psutil.Error:

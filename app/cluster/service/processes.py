@@ -1,4 +1,4 @@
-"""The processes of a cluster, identified by their session or an inherited variable."""
+"""Finds, measures and terminates a cluster's processes."""
 
 from __future__ import annotations
 
@@ -17,17 +17,18 @@ _KILL_TIMEOUT_S = 10.0
 
 
 def processes_of(cluster: Cluster) -> list[psutil.Process]:
-    """Every live descendant of the cluster's first process.
+    """Returns all running processes that belong to a cluster.
 
-    Each is in its session or has the cluster's variable. Some leave the session, and some overwrite
-    their environment with their title, but none does both.
+    Processes are matched by session id or by the cluster's environment variable. Both checks are
+    needed, because some processes start a new session and others overwrite their environment when
+    they set their title.
     """
     session = _session(cluster)
-    others = (process for process in psutil.process_iter() if process.pid != os.getpid())
+    candidates = (process for process in psutil.process_iter() if process.pid != os.getpid())
     return [
-        each
-        for each in others
-        if is_process_alive(each) and _is_in_cluster(each, session, cluster.id)
+        candidate
+        for candidate in candidates
+        if is_process_alive(candidate) and _is_in_cluster(candidate, session, cluster.id)
     ]
 
 
@@ -77,10 +78,10 @@ def memory_of(processes: Iterable[psutil.Process]) -> int:
 
 
 def is_process_alive(process: psutil.Process) -> bool:
-    """Whether any thread of the process is running.
+    """Returns whether any of a process's threads is still running.
 
-    Linux shows a process as a zombie once its main thread has ended, but it keeps its ports until
-    the last thread has ended too.
+    Linux reports a process as a zombie once its main thread exits, but its ports stay open until
+    the last thread exits.
     """
     try:
         is_zombie = process.status() == psutil.STATUS_ZOMBIE

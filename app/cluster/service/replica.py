@@ -1,4 +1,4 @@
-"""Builds a predictor replica from the installation's stores, in the replica's process."""
+"""Assembles a predictor replica. This code runs in the replica's process."""
 
 from __future__ import annotations
 
@@ -66,13 +66,13 @@ _MAX_PLANS = 1_024
 
 
 def _recorded_path(model: DesiredModel) -> Path:
-    """The path of a package on a disk that all replicas share."""
+    """Returns a model package's path on the shared disk."""
     return Path(model.path)
 
 
 @dataclass(slots=True, eq=False)
 class ReplicaLoader:
-    """Loads models and feature services, which share ``reads`` and its caches within a process.
+    """Loads a replica's models and feature services. They share one cached reader, ``reads``.
 
     Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
     shorter streaming window reads ``store`` directly. ``inputs`` tracks model inputs and outputs,
@@ -102,7 +102,7 @@ class ReplicaLoader:
         sample = package.warm(runtime)
         features = self._features(package.plan)
         manifest = package.manifest
-        loaded = LoadedModel(
+        loaded_model = LoadedModel(
             Version(manifest.family, desired.version, answers=manifest.answer.dtype),
             desired.digest,
             features.plan,
@@ -121,22 +121,23 @@ class ReplicaLoader:
             conversions=conversions_by_input(manifest.columns),
         )
         if self.inputs is None:
-            return loaded
-        watched = watched_columns(manifest.columns, package.baseline(), manifest.answer)
-        watch = self.inputs.of(desired.digest, watched)
+            return loaded_model
+        monitored_columns = watched_columns(manifest.columns, package.baseline(), manifest.answer)
+        watch = self.inputs.of(desired.digest, monitored_columns)
         if package.has_own_code:
-            code = drift_encoder(package.plan, manifest.columns)
-            return replace(loaded, watch=lambda values, scores: watch(code(values), scores))
-        return replace(loaded, watch=watch)
+            encode = drift_encoder(package.plan, manifest.columns)
+            return replace(loaded_model, watch=lambda values, scores: watch(encode(values), scores))
+        return replace(loaded_model, watch=watch)
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
         return self._features(stored_plan(data))
 
     def _features(self, plan: ServicePlan) -> OnlineFeatures:
-        """The request shape and reader that all users of a plan share; equal plans are one object.
+        """Returns the cached request shape and feature reader for a service plan.
 
-        A reader is freed with its last user, because its cache may be larger than a model.
+        Plans are interned, so the cache is keyed by identity. Readers are weakly referenced because
+        a reader's cache can use more memory than a model.
         """
         plan_id = id(plan)
         with self._sharing:
@@ -151,14 +152,14 @@ class ReplicaLoader:
             return OnlineFeatures(self._shapes[plan_id][1], reader)
 
     def _reader(self, plan: ServicePlan) -> FeatureReader:
-        is_strict = plan.max_staleness is not None and plan.max_staleness < self.shared_us
-        is_short = any(
+        needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
+        has_short_window = any(
             aggregation.window and aggregation.window <= self.shared_us
             for part in plan.views
             if part.view.source.stream is not None  # events may come at any time
             for aggregation in part.aggregations.values()
         )
-        reads = self.store if is_strict or is_short else self.reads
+        reads = self.store if needs_fresh_values or has_short_window else self.reads
         return FeatureReader(
             plan,
             reads,
@@ -170,9 +171,9 @@ class ReplicaLoader:
 
 
 def build_replica(home: str, pool: Whose) -> Replica:
-    """A replica of the installation at ``home``; Serve calls this in the replica's process.
+    """Builds a replica for the installation at ``home``. Called by Serve in the replica's process.
 
-    ``pool`` is the tier or model that it serves. The last tier has a low CPU priority.
+    ``pool`` is the tier or model to serve. Replicas in the lowest tier run at reduced CPU priority.
     """
     from tondo.serving.on_ray import RayEvents, RayExporter
 
@@ -189,7 +190,7 @@ def make_replica(
     events: EventSink | None = None,
     pool: Whose = SHARED,
 ) -> Replica:
-    """A replica that sends its metrics to ``exporter`` and pushed events to ``events``.
+    """Creates a replica that sends metrics to ``exporter`` and incoming events to ``events``.
 
     ``pool`` is the tier or model that it is dedicated to, if any.
     """
@@ -208,11 +209,11 @@ def make_replica(
     traces = _traces(platform)
     load = traces.models(loader.model) if traces else loader.model
     cache = ModelCache(load, settings.serving.model_bytes, platform.clock, released=release_memory)
-    busy, panels = BusyShare(), ServePanels(exporter)
+    busy_fraction, panels = BusyShare(), ServePanels(exporter)
     metrics = BatchedMetrics(
         exporter,
         ModelMemoryMetrics(cache.counts, exporter).flush,
-        lambda: exporter.level(METRIC, busy()),
+        lambda: exporter.level(METRIC, busy_fraction()),
         lambda: panels.in_flight(app.admission.in_flight),
         inputs.flush,
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
@@ -220,9 +221,9 @@ def make_replica(
     )
     log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
     predictor = Predictor(platform.clock, traces.log(log) if traces else log, metrics, cache)
-    is_open = settings.http.auth == "off"
+    is_auth_disabled = settings.http.auth == "off"
     file_keys = FileKeys(home.keys, platform.clock, lambda: replica.slots.desired.projects)
-    keys = OpenAccess() if is_open else file_keys
+    keys = OpenAccess() if is_auth_disabled else file_keys
     app = PredictionApp(predictor, keys, metrics, events)
     app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
     placement = Place(frozenset(settings.serving.places[1:]), pool)
@@ -266,7 +267,7 @@ def _traces(platform: Platform) -> ReplicaTraces | None:
 
 
 def _outage_reads(platform: Platform) -> OnlineReads | None:
-    """The outage snapshots; None if they cannot be read, since the replica works without them."""
+    """Opens the outage snapshots. They are optional, so on error this logs and returns None."""
     try:
         return platform.outage_reads()
     except FeatureError as error:
@@ -279,7 +280,7 @@ def _outage_reads(platform: Platform) -> OnlineReads | None:
 
 
 def _rpc(settings: Settings, handler: RequestHandler) -> RpcServer | None:
-    """The gRPC server, imported only if it has a port."""
+    """Creates the gRPC server, or returns None if no gRPC port is configured."""
     if not settings.serving.grpc_port:
         return None
     from tondo.serving.rpc import RpcServer

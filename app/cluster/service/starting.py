@@ -1,4 +1,4 @@
-"""Starts and restarts the platform with its control API."""
+"""Starts and restarts the platform, including the control API and optional services."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def restart(platform: Platform, report: ProgressCallback) -> str:
 
 
 def serve_all(platform: Platform, cluster: Cluster) -> None:
-    """Starts the control API and the optional services that ran before a restart."""
+    """Starts the control API and redeploys the optional services that are running."""
     _serve_api(platform, cluster)
     replace_running_services(platform, cluster)
 
 
 def _with_services(platform: Platform, summary: str, command: str) -> str:
-    """Resumes the optional services, and adds what happened to the summary of a command."""
+    """Resumes the optional services and appends their status lines to ``summary``."""
     with core_processes.lifecycle_lock(platform, command):
         lines = resume_services(platform)
     if lines:

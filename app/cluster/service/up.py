@@ -82,9 +82,8 @@ def up(
             if address:
                 _check_home_node(platform.home, _new_cluster(platform, address))
                 sync_home(platform.home)
-            take_over(
-                platform.home, platform.settings
-            )  # this machine takes the home over from the lost node
+            # Take over the home from the failed node.
+            take_over(platform.home, platform.settings)
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
@@ -147,10 +146,10 @@ def restart(
 def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cluster, str]:
     """Reloads the settings; returns the updated platform and cluster, and a change summary."""
     file = Path(platform.config) if platform.config else None
-    settings, applied, waiting = reload_settings(platform.settings, file)
-    lines = [f"applied: {', '.join(applied)}"] if applied else []
-    if waiting:
-        lines.append(f"takes effect after tondo down and tondo up: {', '.join(waiting)}")
+    settings, applied_names, deferred_names = reload_settings(platform.settings, file)
+    lines = [f"applied: {', '.join(applied_names)}"] if applied_names else []
+    if deferred_names:
+        lines.append(f"takes effect after tondo down and tondo up: {', '.join(deferred_names)}")
     cluster = replace(cluster, settings=settings.model_dump(mode="json"), config=platform.config)
     write_cluster(platform.home.cluster, cluster)
     return replace(platform, settings=settings), cluster, "".join(f"\n{line}" for line in lines)
@@ -158,7 +157,10 @@ def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cl
 
 @contextmanager
 def lifecycle_lock(platform: Platform, command: str) -> Iterator[None]:
-    """Holds the lock that prevents a concurrent start, restart or erasure. Raises Conflict."""
+    """Acquires the lock that prevents concurrent starts, restarts and erasures.
+
+    Raises Conflict if another command holds it.
+    """
     platform.home.make()
     lock = WriterLock(platform.home.run / "up.lock", command)
     try:
@@ -180,7 +182,7 @@ def _reconnect(cluster: Cluster) -> Any:
 
 
 def _check_home_node(home: Home, cluster: Cluster) -> None:
-    """Raises Conflict if the home belongs on the disk of another node."""
+    """Raises Conflict unless this node is the one that stores the home."""
     connect(cluster)
     if not has_home(home):
         raise Conflict(
@@ -190,11 +192,10 @@ def _check_home_node(home: Home, cluster: Cluster) -> None:
 
 
 def _start(platform: Platform, report: ProgressCallback) -> Cluster:
-    old = read_cluster(platform.home.cluster)
-    if old is not None and old.owned:
-        tear_down_cluster(
-            platform.home, old
-        )  # the remaining processes of a dead cluster hold its ports
+    old_cluster = read_cluster(platform.home.cluster)
+    if old_cluster is not None and old_cluster.owned:
+        # Processes left over from a crashed cluster may still hold its ports.
+        tear_down_cluster(platform.home, old_cluster)
     check_ports(platform.settings)
     report("starting Ray", 0, _STEPS)
     ensure_token()
@@ -225,11 +226,11 @@ def _join(platform: Platform, address: str) -> Cluster:
 
 def check_nodes(settings: Settings, nodes: int) -> None:
     """Raises Conflict if a multi-node cluster would store state on a single node's disk."""
-    lacking = single_node_settings(settings)
-    if nodes > 1 and lacking:
+    local_settings = single_node_settings(settings)
+    if nodes > 1 and local_settings:
         raise Conflict(
-            f"the cluster has {nodes} nodes, but {', '.join(lacking)} "
-            f"{'keep' if len(lacking) > 1 else 'keeps'} state on a single node's disk",
+            f"the cluster has {nodes} nodes, but {', '.join(local_settings)} "
+            f"{'keep' if len(local_settings) > 1 else 'keeps'} state on a single node's disk",
             "Set online.store and stream.log to servers and stream.checkpoint_dir to a folder on "
             "each node's own disk, or join a single-node cluster.",
         )
@@ -295,9 +296,12 @@ def _audit(
 
 
 def _migrate_stores(platform: Platform) -> None:
-    """Migrates stores from earlier releases, which could exceed the actor's startup timeout."""
+    """Migrates stores created by earlier releases.
+
+    This runs before the control actor starts, because it could exceed the actor's startup timeout.
+    """
     with (
-        suppress(Conflict),  # the actor already runs
+        suppress(Conflict),  # the actor is already running
         platform.catalog_writer("tondo up"),
         platform.gallery_writer("tondo up"),
     ):
@@ -307,7 +311,7 @@ def _migrate_stores(platform: Platform) -> None:
 
 
 def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
-    """Whether the control actor and Serve are running, not only Ray."""
+    """Returns whether the control actor and Serve are both running."""
     from tondo.actors.control.loop import NAME
     from tondo.app.cluster.service.loop.on_ray import serving_is_up
 
@@ -321,6 +325,6 @@ def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
 
 
 def _describe_endpoints(cluster: Cluster) -> str:
-    missing = " (without HAProxy: slower, and failed requests are not retried)"
-    proxy = "" if cluster.haproxy else missing
-    return f"predictions at {cluster.http}, dashboard at {cluster.dashboard}{proxy}"
+    warning = " (without HAProxy: slower, and failed requests are not retried)"
+    suffix = "" if cluster.haproxy else warning
+    return f"predictions at {cluster.http}, dashboard at {cluster.dashboard}{suffix}"

@@ -32,16 +32,16 @@ def logs(
     ] = "1d",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show the warnings and errors of all processes and nodes, oldest first.
+    """Show warnings and errors from all processes and nodes, oldest first.
 
-    Project members see only the lines about their models, feature services and streams.
+    Project members see only the logs for their own models, feature services and streams.
     """
     from tondo.app.client.local import Store
 
-    installation = current_client()
-    rows = installation.logs(request, since)
-    if isinstance(installation, Store) and platform().cluster() is None:
-        note("The platform is down, so the logs of its processes were not read.")
+    client = current_client()
+    rows = client.logs(request, since)
+    if isinstance(client, Store) and platform().cluster() is None:
+        note("The platform is down, so process logs are unavailable.")
     columns: Columns[LogEntry] = {
         "TIME": lambda row: format_short_time(row["at"]),
         "LEVEL": lambda row: row["level"],
@@ -50,7 +50,7 @@ def logs(
         "TEXT": _format_message,
     }
     empty_message = (
-        f"nothing was logged about the request {request}" if request else "nothing was logged"
+        f"no log entries found for request {request}" if request else "no log entries found"
     )
     show_list(rows, columns, output, none=empty_message)
     if request and output is Output.table:
@@ -69,6 +69,6 @@ def _format_error(fields: Mapping[str, Any]) -> str:
 
 
 def _format_message(row: LogEntry) -> str:
-    """The message, with the last line of an error."""
+    """Returns an entry's message, followed by the last line of its traceback, if any."""
     error = str(row["about"].get("error", "")).strip().splitlines()
     return ": ".join([row["text"], *error[-1:]])

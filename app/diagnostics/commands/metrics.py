@@ -1,4 +1,4 @@
-"""``tondo metrics``: files for Prometheus and Grafana."""
+"""``tondo metrics``: exports Prometheus and Grafana configuration."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _group() -> None:
 
 @app.command()
 def export(
-    folder: Annotated[Path, typer.Argument(help="Where to write the files.")] = Path("monitoring"),
+    folder: Annotated[Path, typer.Argument(help="The output folder.")] = Path("monitoring"),
 ) -> None:
     """Write a Prometheus configuration, alerts and a Grafana dashboard."""
     from tondo.app.diagnostics.service.dashboards import export as write

@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class RecentTraffic:
-    """Request outcomes; ``latencies`` is a histogram keyed by bucket upper bound (µs)."""
+    """A model's request counts over one sampling interval.
+
+    ``latencies`` is a histogram keyed by bucket upper bound (µs).
+    """
 
     failed: int = 0
     degraded: int = 0

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def slo(
-    project: Annotated[str, typer.Argument(help="Only the deployments of this project.")] = "",
+    project: Annotated[str, typer.Argument(help="Show only this project's deployments.")] = "",
     output: OutputOption = Output.table,
 ) -> None:
     """Show each deployment's SLO, measured availability and remaining error budget."""
@@ -44,14 +44,14 @@ def slo(
 
 
 def _notes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
-    """Explains the figures that were not measured."""
+    """Yields footnotes about estimated or missing figures."""
     if _has_downtime(rows):
         yield (
             "Requests cannot be counted while the proxy is down. The figures include failures "
             "estimated from each model's request rate before the downtime."
         )
-    if unobserved := max((row["month"].get("unobservedSeconds", 0) for row in rows), default=0):
-        yield f"No requests have been counted for {_format_seconds(unobserved)}. Run: tondo status"
+    if gap_s := max((row["month"].get("unobservedSeconds", 0) for row in rows), default=0):
+        yield f"No requests have been counted for {_format_seconds(gap_s)}. Run: tondo status"
 
 
 def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
@@ -68,13 +68,13 @@ def _format_seconds(seconds: float) -> str | None:
 
 
 def _format_budget(row: DeploymentSlo) -> str:
-    """Formats the remaining error budget, or says why it is not available."""
-    left = row["budgetLeft"]
-    if left is None and row["month"].get("downSeconds"):
+    """Formats the remaining error budget, or the reason it is unavailable."""
+    remaining = row["budgetLeft"]
+    if remaining is None and row["month"].get("downSeconds"):
         return "unknown"
-    if left is None:
+    if remaining is None:
         return "too few requests" if row["month"]["requests"] else "-"
-    return f"{left:.0%}" if left else "spent"
+    return f"{remaining:.0%}" if remaining else "spent"
 
 
 def _format_percent(fraction: float | None) -> str | None:

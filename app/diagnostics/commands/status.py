@@ -1,4 +1,4 @@
-"""``tondo status`` and ``tondo doctor``."""
+"""The ``tondo status`` and ``tondo doctor`` commands."""
 
 from __future__ import annotations
 
@@ -36,6 +36,6 @@ def doctor(output: OutputOption = Output.table) -> None:
         "FOUND": lambda row: row["found"],
         "HINT": lambda row: row["hint"],
     }
-    show_list(rows, columns, output, none="Nothing was checked.")
+    show_list(rows, columns, output, none="No checks were run.")
     if any(row["state"] == "broken" for row in rows):
         raise typer.Exit(1)

@@ -1,4 +1,4 @@
-"""``tondo top``: the home page for a terminal."""
+"""``tondo top``: a live platform overview in the terminal."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def top(
     once: Annotated[bool, typer.Option("--once", help="Print one snapshot and exit.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Show what needs attention, error budgets, requests and streams, until Ctrl-C.
+    """Show a live view of open issues, error budgets, traffic and streams. Ctrl-C exits.
 
     Prints a single snapshot if the output is not a terminal or the format is not table.
     """
@@ -27,20 +27,20 @@ def top(
 
     from tondo.app.diagnostics.commands.top_page import render_overview, render_plain
 
-    before = escape_nested(current_client().overview())
+    previous = escape_nested(current_client().overview())
     time.sleep(_REFRESH_INTERVAL_S)  # rates and latencies are computed from two samples
-    now = escape_nested(current_client().overview())
+    current = escape_nested(current_client().overview())
     if once or output is not Output.table or not sys.stdout.isatty():
-        show_one(now, output, lambda: render_plain(before, now))
+        show_one(current, output, lambda: render_plain(previous, current))
         return
     from rich.live import Live
 
     console = Console(highlight=False)
     with (
         suppress(KeyboardInterrupt),
-        Live(render_overview(before, now), console=console, screen=True) as live,
+        Live(render_overview(previous, current), console=console, screen=True) as live,
     ):
         while True:
             time.sleep(_REFRESH_INTERVAL_S)
-            before, now = now, escape_nested(current_client().overview())
-            live.update(render_overview(before, now), refresh=True)
+            previous, current = current, escape_nested(current_client().overview())
+            live.update(render_overview(previous, current), refresh=True)

@@ -82,21 +82,21 @@ def _budget(budgets: Sequence[float]) -> Text:
 def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
     """Builds the deployments table, busiest first."""
     table = _table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
-    # Replicas know nothing of the requests that did not reach them.
+    # Replica counts miss requests that never arrived, so show the health state too.
     has_states = any(row.get("state", "ok") != "ok" for row in now["deployments"])
     if has_states:
         table.add_column("STATE", no_wrap=True)
     seconds = (_sample_time(now) - _sample_time(before)).total_seconds()
-    earlier = {row["deployment"]: row["traffic"] for row in before["deployments"]}
-    recent = [
-        (traffic_between(earlier.get(row["deployment"]), row["traffic"]), row)
+    previous_traffic = {row["deployment"]: row["traffic"] for row in before["deployments"]}
+    recent_traffic = [
+        (traffic_between(previous_traffic.get(row["deployment"]), row["traffic"]), row)
         for row in now["deployments"]
     ]
-    for traffic, row in sorted(recent, key=lambda each: -each[0].requests):
+    for traffic, row in sorted(recent_traffic, key=lambda each: -each[0].requests):
         budgets = [] if row["budgetLeft"] is None else [row["budgetLeft"]]
         cells = [
             f"{traffic.requests / seconds:,.1f}" if seconds > 0 else "-",
-            *(_milliseconds(traffic.quantile(share)) for share in (0.5, 0.99)),
+            *(_milliseconds(traffic.quantile(quantile)) for quantile in (0.5, 0.99)),
             *(
                 _format_percent(traffic.share(count))
                 for count in (traffic.failed, traffic.degraded)
@@ -109,29 +109,29 @@ def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
 
 def _streams(rows: Sequence[StreamedSource]) -> Table:
     table = _table("STREAM", "BEHIND", "LAG S", "QUARANTINED", "PROBLEM")
-    partitions = ((row["source"], part) for row in rows for part in row["partitions"])
-    for source, part in partitions:
-        health, name = part["state"], f"{source}/{part['partition']}"
+    partitions = ((row["source"], partition) for row in rows for partition in row["partitions"])
+    for source, partition in partitions:
+        health, name = partition["state"], f"{source}/{partition['partition']}"
         if health is None:
             table.add_row(name, "-", "-", "-", Text("not responding", style="red"))
             continue
         problem = Text((health["failing"].splitlines() or ["-"])[0], style="red")
-        behind, quarantined = f"{health['backlog_events']:,}", f"{health['quarantined_events']:,}"
-        table.add_row(name, behind, f"{health['lag_seconds']:.1f}", quarantined, problem)
+        backlog, quarantined = f"{health['backlog_events']:,}", f"{health['quarantined_events']:,}"
+        table.add_row(name, backlog, f"{health['lag_seconds']:.1f}", quarantined, problem)
     return table
 
 
-def _table(first: str, *others: str) -> Table:
+def _table(first_column: str, *other_columns: str) -> Table:
     """Creates a table that truncates only its first column on narrow terminals."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, padding=(0, 1, 0, 0), show_edge=False)
-    table.add_column(first, overflow="ellipsis")
-    for name in others:
+    table.add_column(first_column, overflow="ellipsis")
+    for name in other_columns:
         table.add_column(name, justify="right", no_wrap=True, min_width=len(name))
     return table
 
 
-def _sample_time(home: PlatformOverview) -> datetime:
-    return datetime.fromisoformat(home["at"])
+def _sample_time(overview: PlatformOverview) -> datetime:
+    return datetime.fromisoformat(overview["at"])
 
 
 def _milliseconds(micros: int | None) -> str:

@@ -45,12 +45,12 @@ def attention_items(platform: Platform, who: Identity) -> list[AttentionItem]:
                 "hint": alert["hint"],
                 "since": alert["since"],
             }
-    with_alerts = {resource for resource, _ in rows}
+    alerting_resources = {resource for resource, _ in rows}
     with platform.catalog() as catalog:
-        waiting = catalog.in_phase("Deployment", *_BLOCKED_PHASES)
-    for stored in waiting:
+        blocked_deployments = catalog.in_phase("Deployment", *_BLOCKED_PHASES)
+    for stored in blocked_deployments:
         resource = stored.resource
-        if resource.address not in with_alerts and who.may(Role.VIEWER, resource.project):
+        if resource.address not in alerting_resources and who.may(Role.VIEWER, resource.project):
             conditions = document_of(stored)["status"]["conditions"]
             ready = next((each for each in conditions if each["type"] == "Ready"), None)
             rows[resource.address, ""] = {

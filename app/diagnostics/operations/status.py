@@ -1,4 +1,4 @@
-"""Diagnostics: the status of the platform, its logs, and the next step."""
+"""Operations for platform status, health checks, logs and next-step suggestions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
 
 @operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
 def next_step(platform: Platform, who: Identity) -> NextStep:
-    """Suggests the next command toward serving a model; empty if there is none."""
+    """Suggests the next command to run to serve a model, or an empty string if none applies."""
     return {"command": next_command(platform, who) or ""}
 
 
@@ -46,7 +46,7 @@ def read_logs(
 ) -> list[LogEntry]:
     """Returns log entries from all processes, oldest first, optionally for one request.
 
-    Members get only the lines about their projects' models, feature services and streams.
+    Members see only the entries for their projects' models, feature services and streams.
     """
     with usage():
         start = platform.clock.now() - read_duration(since)

@@ -1,1 +1,1 @@
-"""Results of the diagnostic operations. Times are RFC 3339 in UTC."""
+"""Result types for diagnostic operations. Timestamps are RFC 3339 strings in UTC."""

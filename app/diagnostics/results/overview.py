@@ -9,13 +9,19 @@ from tondo.app.streams.results import StreamedSource
 
 
 class DeploymentSlo(ServiceLevels):
-    """A deployment measured against its SLOs; budget and burn rate are null if data is scarce."""
+    """A deployment's SLO targets and measured service levels.
+
+    The error budget and burn rate are null if there were too few requests to compute them.
+    """
 
     freshness: list[SourceFreshness]
 
 
 class ModelTraffic(TypedDict):
-    """Requests since the replicas started; ``latencies`` is a histogram by upper bound in µs."""
+    """A model's request counts since the replicas started.
+
+    ``latencies`` is a histogram keyed by bucket upper bound in microseconds.
+    """
 
     failed: int
     degraded: int
@@ -23,13 +29,13 @@ class ModelTraffic(TypedDict):
 
 
 class DeploymentOverview(DeploymentSlo):
-    """A deployment's service levels, and its ``traffic``, which is null if no replica has any."""
+    """A deployment's service levels and traffic. ``traffic`` is null if none was reported."""
 
     traffic: ModelTraffic | None
 
 
 class PlatformOverview(TypedDict):
-    """What needs attention, and the state of deployments and streams at one time."""
+    """A snapshot of the platform's open issues, deployments and streams."""
 
     at: str
     needed: list[AttentionItem]

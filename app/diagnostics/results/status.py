@@ -15,7 +15,7 @@ class ProcessStatus(TypedDict):
 
 
 class DoctorFinding(TypedDict):
-    """One check of the installation; ``state`` is ``ok``, ``notice`` or ``broken``."""
+    """The result of one health check. ``state`` is ``ok``, ``notice`` or ``broken``."""
 
     check: str
     state: str
@@ -24,13 +24,13 @@ class DoctorFinding(TypedDict):
 
 
 class NextStep(TypedDict):
-    """The suggested next command; empty if there is none."""
+    """A suggested next step. ``command`` is empty if there is no suggestion."""
 
     command: str
 
 
 class LogEntry(TypedDict):
-    """A log line or a logged prediction; ``about`` has any extra fields that were logged."""
+    """A log line or a logged prediction. ``about`` contains any additional structured fields."""
 
     at: str
     source: str

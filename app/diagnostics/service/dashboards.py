@@ -20,7 +20,7 @@ _PREFIX = "ray_"
 _RULES = "tondo.rules.yaml"
 _SOURCE = {"type": "prometheus", "uid": "${prometheus}"}
 _WIDTH, _HEIGHT = 8, 7
-"""The size of a panel; a dashboard is 24 wide."""
+"""Panel size in Grafana grid units. The grid is 24 units wide."""
 _GRAFANA_PORT = 3000
 
 
@@ -33,7 +33,7 @@ class MetricDescription(TypedDict):
 
 
 def export(platform: Platform, folder: Path) -> list[Path]:
-    """Writes the files to a folder; returns their paths."""
+    """Writes the Prometheus and Grafana files to ``folder`` and returns their paths."""
     folder.mkdir(parents=True, exist_ok=True)
     prometheus, rules = folder / "prometheus.yaml", folder / _RULES
     dashboard = folder / "tondo-dashboard.json"
@@ -44,7 +44,7 @@ def export(platform: Platform, folder: Path) -> list[Path]:
 
 
 def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
-    """Every metric by group and name: its labels (``by``), unit and meaning."""
+    """Returns the metric descriptions from ``metrics.yaml``, keyed by group and metric name."""
     groups: Mapping[str, Mapping[str, MetricDescription]] = yaml.safe_load(
         (_FILES / "metrics.yaml").read_text()
     )
@@ -54,13 +54,13 @@ def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
 def _prometheus_config(platform: Platform) -> dict[str, Any]:
     """Returns the Prometheus configuration, which finds nodes through Ray's discovery file."""
     settings = platform.settings
-    nodes = platform.ray_folder / "prom_metrics_service_discovery.json"
+    discovery_file = platform.ray_folder / "prom_metrics_service_discovery.json"
     haproxy = f"127.0.0.1:{settings.serving.haproxy_metrics_port}"
     return {
         "global": {"scrape_interval": "15s"},
         "rule_files": [_RULES],
         "scrape_configs": [
-            {"job_name": "tondo", "file_sd_configs": [{"files": [str(nodes)]}]},
+            {"job_name": "tondo", "file_sd_configs": [{"files": [str(discovery_file)]}]},
             {"job_name": "tondo-haproxy", "static_configs": [{"targets": [haproxy]}]},
         ],
     }
@@ -108,10 +108,10 @@ def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[d
 
 def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
     """Yields the id, PromQL expression and legend for each query in a panel."""
-    by, legend = ", ".join(labels), " ".join(f"{{{{{label}}}}}" for label in labels)
+    group_by, legend = ", ".join(labels), " ".join(f"{{{{{label}}}}}" for label in labels)
     metric = f"{_PREFIX}{name}"
     if name.endswith("_total"):
-        yield "A", f"sum by ({by}) (rate({metric}[$__rate_interval]))", legend or "all"
+        yield "A", f"sum by ({group_by}) (rate({metric}[$__rate_interval]))", legend or "all"
     elif name.endswith("_ms"):
         bucket_labels = ", ".join(["le", *labels])
         rate = f"sum by ({bucket_labels}) (rate({metric}_bucket[$__rate_interval]))"
@@ -119,7 +119,7 @@ def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
             query = f"histogram_quantile({quantile}, {rate})"
             yield ref, query, f"p{quantile * 100:.0f} {legend}".strip()
     else:
-        yield "A", f"max by ({by}) ({metric})", legend or "all"
+        yield "A", f"max by ({group_by}) ({metric})", legend or "all"
 
 
 def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
@@ -131,7 +131,7 @@ def _export_grafana(platform: Platform, folder: Path) -> list[Path]:
     ray_dashboards = platform.ray_folder / "session_latest" / "metrics" / "grafana" / "dashboards"
     dashboards = [_dashboard_provider("Tondo", folder), _dashboard_provider("Ray", ray_dashboards)]
     prometheus = {
-        "name": "Prometheus",  # which Ray's dashboards look for
+        "name": "Prometheus",  # Ray's dashboards expect this name
         "type": "prometheus",
         "access": "proxy",
         "url": platform.settings.metrics.prometheus_url,

@@ -32,7 +32,7 @@ from tondo.features.system.extras import install_hint
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
 _BEFORE_UP = "Before the next tondo up, run: "
-"""A running platform keeps the settings that it was started with."""
+"""Hint prefix for changes that only take effect the next time the platform starts."""
 _PACKAGES = ("ray", "pyarrow", "pyiceberg", "lmdb", "onnxruntime", "xgboost", "orjson", "pydantic")
 
 
@@ -99,7 +99,7 @@ def _extras(platform: Platform) -> Iterator[Finding]:
     for error in missing:
         yield Finding("extras", BROKEN, error.what, error.hint)
     if not missing:
-        yield Finding("extras", OK, "the client libraries for the settings are installed")
+        yield Finding("extras", OK, "all required client libraries are installed")
 
 
 def _home(platform: Platform) -> Iterator[Finding]:
@@ -118,18 +118,18 @@ def _disk(platform: Platform) -> Iterator[Finding]:
 
 
 def _shared_memory(platform: Platform) -> Iterator[Finding]:
-    path, needed = Path("/dev/shm"), platform.settings.ray.object_store_bytes
+    path, required_bytes = Path("/dev/shm"), platform.settings.ray.object_store_bytes
     if path.exists() and platform.cluster() is None:  # a running cluster has allocated it already
-        hint = f"Run: sudo mount -o remount,size={2 * needed} {path}"
-        yield _check_free_space("shared memory", path, needed, hint)
+        hint = f"Run: sudo mount -o remount,size={2 * required_bytes} {path}"
+        yield _check_free_space("shared memory", path, required_bytes, hint)
 
 
-def _check_free_space(name: str, path: Path, needed: int, hint: str) -> Finding:
+def _check_free_space(name: str, path: Path, required_bytes: int, hint: str) -> Finding:
     free = shutil.disk_usage(path).free
     message = f"{free / 2**30:.1f} GiB free"
-    if free >= needed:
+    if free >= required_bytes:
         return Finding(name, OK, message)
-    return Finding(name, NOTICE, f"{message}, needs {needed / 2**30:.1f} GiB", hint)
+    return Finding(name, NOTICE, f"{message}, needs {required_bytes / 2**30:.1f} GiB", hint)
 
 
 def _settings(platform: Platform) -> Iterator[Finding]:
@@ -142,19 +142,21 @@ def _ports(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is not None:
         yield Finding("ports", OK, "in use by this installation, which is running")
         return
-    for needed in required_ports(platform.settings):
-        name = f"port {needed.port}"
-        if is_free(needed.port, needed.host):
-            yield Finding(name, OK, f"free, for {needed.purpose}")
+    for required in required_ports(platform.settings):
+        name = f"port {required.port}"
+        if is_free(required.port, required.host):
+            yield Finding(name, OK, f"available for {required.purpose}")
         else:
-            message = f"needed for {needed.purpose}, in use by {describe_port_owner(needed.port)}"
-            yield Finding(name, BROKEN, message, f"Run: export {needed.variable}={free_port()}")
+            message = (
+                f"needed for {required.purpose}, in use by {describe_port_owner(required.port)}"
+            )
+            yield Finding(name, BROKEN, message, f"Run: export {required.variable}={free_port()}")
 
 
 def _bindings(platform: Platform) -> Iterator[Finding]:
     settings, serving = platform.settings, platform.settings.serving
     pages = f"metrics ({serving.haproxy_metrics_port}) and stats ({serving.haproxy_stats_port})"
-    message = f"HAProxy's {pages} pages listen on every interface; no setting changes that"
+    message = f"HAProxy's {pages} pages listen on every interface; this is not configurable"
     hint = "Close these ports in the firewall if other machines can reach this one."
     yield Finding("bindings", NOTICE, message, hint)
     if settings.http.host not in ("127.0.0.1", "localhost"):
@@ -198,9 +200,9 @@ def _shared_cache(platform: Platform) -> Iterator[Finding]:
     cache.put([(b"doctor", b"v", SECOND)])
     if cache.get([b"doctor"]) != [b"v"]:
         settings = platform.settings.online
-        secret = settings.cache_redis_password_file
-        key = f"REDISCLI_AUTH=$(cat {quote(secret)}) " if secret else ""
-        command = f"{key}redis-cli -u {settings.cache_redis_url} config set maxmemory 1gb"
+        password_file = settings.cache_redis_password_file
+        auth_prefix = f"REDISCLI_AUTH=$(cat {quote(password_file)}) " if password_file else ""
+        command = f"{auth_prefix}redis-cli -u {settings.cache_redis_url} config set maxmemory 1gb"
         yield Finding("shared cache", BROKEN, "Redis is evicting new entries", f"Run: {command}")
     elif _has_head_state(platform.settings.online.cache_redis_url) and cache.may_evict():
         message = "the Ray head stores its state in this Redis, which evicts keys when full"
@@ -211,7 +213,7 @@ def _shared_cache(platform: Platform) -> Iterator[Finding]:
 
 
 def _has_head_state(url: str) -> bool:
-    """Whether KubeRay told Ray's head to keep its state in this Redis."""
+    """Returns whether KubeRay configured the Ray head to store its state in this Redis server."""
     redis, head = urlsplit(url), urlsplit(os.environ.get("RAY_REDIS_ADDRESS", ""))
     return (redis.hostname, redis.port or 6379) == (head.hostname, head.port)
 
@@ -219,12 +221,12 @@ def _has_head_state(url: str) -> bool:
 def _data_centres(platform: Platform) -> Iterator[Finding]:
     for name, views in platform.missed_by_data_centres().items():
         if views:
-            what = f"{name} was down and missed writes to {', '.join(views)}; others serve reads"
+            what = f"{name} was down and missed writes to {', '.join(views)}; reads are rerouted"
             names = dict.fromkeys(view.partition("@")[0] for view in views)
             commands = " && ".join(f"tondo features materialize {view}" for view in names)
             yield Finding("data centres", NOTICE, what, f"Run: {commands}")
         else:
-            yield Finding("data centres", OK, f"{name} has every view")
+            yield Finding("data centres", OK, f"{name} is up to date")
 
 
 def _lake(platform: Platform) -> Iterator[Finding]:
@@ -242,25 +244,25 @@ def _alerts(platform: Platform) -> Iterator[Finding]:
     if platform.cluster() is None:
         return
     alerts = AlertStore(platform.home.alerts).read(platform.clock.now())[0]
-    problems = [f"{each.resource}: {each.text}" for each in coverage_gaps(platform)]
-    problems += [f"{each.resource}: {each.text}" for each in alerts if each.ended is None]
+    problems = [f"{alert.resource}: {alert.text}" for alert in coverage_gaps(platform)]
+    problems += [f"{alert.resource}: {alert.text}" for alert in alerts if alert.ended is None]
     if not problems:
-        yield Finding("alerts", OK, "checked within the last minute; none is open")
+        yield Finding("alerts", OK, "checked within the last minute; no open alerts")
         return
-    more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-    yield Finding("alerts", NOTICE, problems[0] + more, "Run: tondo alerts list")
+    suffix = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
+    yield Finding("alerts", NOTICE, problems[0] + suffix, "Run: tondo alerts list")
 
 
 def _keys(platform: Platform) -> Iterator[Finding]:
     path = platform.home.operator_key
     if not path.exists():
-        yield Finding("operator key", OK, "created by the first tondo up")
+        yield Finding("operator key", OK, "will be created by tondo up")
         return
     mode = stat.S_IMODE(path.stat().st_mode)
     if mode & 0o077:
         yield Finding("operator key", BROKEN, f"mode {mode:o}", _chmod_hint(path))
     elif not platform.keys().is_unrestricted(path.read_text().strip()):
-        yield Finding("operator key", BROKEN, "is not in keys.json", "Run: tondo up")
+        yield Finding("operator key", BROKEN, "not found in keys.json", "Run: tondo up")
     else:
         yield Finding("operator key", OK, "mode 600, valid")
 
@@ -272,16 +274,16 @@ def _chmod_hint(path: Path) -> str:
 def _ray_token(platform: Platform) -> Iterator[Finding]:
     mode = os.environ.get("RAY_AUTH_MODE", "token")
     if mode != "token":
-        message = f"RAY_AUTH_MODE={mode}: anyone who reaches Ray's port can run code here"
+        message = f"RAY_AUTH_MODE={mode}: anyone with access to Ray's port can run code here"
         yield Finding("ray token", NOTICE, message, f"{_BEFORE_UP}unset RAY_AUTH_MODE")
         return
     path = Path(os.environ.get("RAY_AUTH_TOKEN_PATH", Path.home() / ".ray" / "auth_token"))
     if "RAY_AUTH_TOKEN" in os.environ or not path.exists():
-        yield Finding("ray token", OK, "set, or created by the first tondo up")
+        yield Finding("ray token", OK, "set in the environment, or will be created by tondo up")
         return
-    bits = stat.S_IMODE(path.stat().st_mode)
-    state, hint = (NOTICE, _chmod_hint(path)) if bits & 0o077 else (OK, "")
-    yield Finding("ray token", state, f"{path}, mode {bits:o}", hint)
+    permissions = stat.S_IMODE(path.stat().st_mode)
+    state, hint = (NOTICE, _chmod_hint(path)) if permissions & 0o077 else (OK, "")
+    yield Finding("ray token", state, f"{path}, mode {permissions:o}", hint)
 
 
 _CHECKS = (

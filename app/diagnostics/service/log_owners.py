@@ -15,7 +15,7 @@ from tondo.serving.web.access import subject_of
 
 
 class LogAccess:
-    """Decides which log entries since a given time (UTC µs) a caller may read."""
+    """Checks a caller's permission to read log entries written after ``since`` (UTC µs)."""
 
     def __init__(self, platform: Platform, who: Identity, since: int) -> None:
         self._who = who
@@ -30,7 +30,7 @@ class LogAccess:
             self._parts[f"models/{name}"] = [f"models/{p['model']}" for p in chain.spec["parts"]]
 
     def allows_line(self, line: Mapping[str, Any]) -> bool:
-        """Whether the caller may read a line of a process."""
+        """Returns whether the caller may read a process log line."""
         subject, at = subject_of_line(line), round(line["time"] * SECOND)
         # A chain's traceback comes from one of its parts, which may belong to another project.
         return all(self._allows(each, at) for each in (subject, *self._parts.get(subject, ())))
@@ -48,7 +48,7 @@ class LogAccess:
 
 
 def subject_of_line(line: Mapping[str, Any]) -> str:
-    """Returns the resource that a log line refers to, or "" if it names none.
+    """Returns the resource that a log line refers to, or an empty string.
 
     The request id is not used because clients choose it, so it can collide across projects.
     """

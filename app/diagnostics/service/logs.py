@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _STANDARD_FIELDS = ("time", "level", "logger", "message", "node")
 _FILES = "worker-*.err*"
-"""Ray writes the standard error of each process to a file of its own."""
+"""Glob pattern for Ray's per-worker stderr files."""
 _TIMEOUT_S = 30.0
 
 
@@ -40,29 +40,29 @@ class LogLine(TypedDict):
 
 
 class NodeLogLine(LogLine):
-    """A line with the name of the node that logged it."""
+    """A log line tagged with the name of the node that wrote it."""
 
     node: str
 
 
 def logs(platform: Platform, who: Identity, request: str, since: int) -> list[LogEntry]:
-    """The log lines that the caller may read since a time (UTC µs), the oldest first.
+    """Returns the log entries visible to the caller since a timestamp (UTC µs), oldest first.
 
-    With a ``request``, only what concerns the request with this id, its predictions included.
+    If ``request`` is set, returns only the log lines and predictions with that request id.
     """
-    # Workers that look for lines on other nodes do not need this.
+    # Imported lazily to keep the remote log-reading tasks lightweight.
     from tondo.app.diagnostics.service.log_owners import LogAccess
 
     cluster = platform.cluster()
     lines, unreachable = ([], []) if cluster is None else logged(cluster, request, since / SECOND)
-    # The predictions of a request are shown however old they are.
+    # A request's predictions are shown regardless of their age.
     access = LogAccess(platform, who, 0 if request else since)
     lines = [line for line in lines if _has_request_id(line, request) and access.allows_line(line)]
     warnings = [_missing_node_warning(node, platform.clock.now()) for node in unreachable]
     rows = [(line["time"], _to_entry(line)) for line in lines]
     if request:
         rows += _predictions(platform, request, access)
-    # A request that came after the start has no earlier lines.
+    # A request received after startup cannot have log lines from an earlier run.
     if cluster is not None and not (request and any(at >= cluster.started_at for at, _ in rows)):
         warnings += earlier_run_warnings(platform.home, platform.clock, cluster.started_at, since)
     rows += [(warning["time"], _to_entry(warning)) for warning in warnings]
@@ -70,12 +70,12 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Lo
 
 
 def _has_request_id(line: NodeLogLine, request: str) -> bool:
-    """Whether a line has this request id, and does not just contain its text."""
+    """Returns whether a line's request id matches exactly. An empty id matches every line."""
     return not request or line.get("request_id") == request
 
 
 def _missing_node_warning(node: str, now: int) -> NodeLogLine:
-    """A warning that the log lines of a node are missing."""
+    """Builds the warning shown when a node's logs could not be collected."""
     message = "this node did not respond, so its log lines are missing"
     return _warning(now / SECOND, message, node)
 
@@ -120,8 +120,8 @@ def _to_entry(line: NodeLogLine) -> LogEntry:
 def _predictions(
     platform: Platform, request: str, access: LogAccess
 ) -> Iterator[tuple[float, LogEntry]]:
-    """The rows of a request in the prediction log."""
-    # Workers that look for lines on other nodes do not need these.
+    """Yields a timestamp and log entry for each prediction logged for a request."""
+    # Imported lazily to keep the remote log-reading tasks lightweight.
     from tondo.app.data.service.served_log import rows_of_request
     from tondo.training.package.answer import PREDICTION
 
@@ -194,5 +194,5 @@ def _parse_line(line: bytes) -> LogLine | None:
         data = orjson.loads(line)
     except orjson.JSONDecodeError:
         return None
-    is_ours = isinstance(data, dict) and {"time", "level", "logger", "message"} <= data.keys()
-    return data if is_ours else None
+    is_tondo_line = isinstance(data, dict) and {"time", "level", "logger", "message"} <= data.keys()
+    return data if is_tondo_line else None

@@ -1,4 +1,4 @@
-"""Suggests the next command for an installation, and an example of a prediction."""
+"""Suggests the next command to run, from applying a project to requesting a prediction."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ _OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})
 
 
 def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
-    """Suggests the next command toward serving a model in the caller's projects.
+    """Suggests the next command needed to serve a model in the caller's projects.
 
-    None if there is none to suggest, or if the caller may not run it.
+    Returns None if no step remains or the caller lacks permission to run it.
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:
         command, project = next(_commands(platform, catalog, gallery, who), ("", ""))
@@ -36,19 +36,22 @@ def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
 def _commands(
     platform: Platform, catalog: Catalog, gallery: Gallery, who: Identity
 ) -> Iterator[tuple[str, str]]:
-    """Yields the remaining (command, project) steps in order; later ones depend on the first."""
+    """Yields the remaining setup steps as (command, project) pairs.
 
-    def visible(kind: str) -> list[Resource]:
+    Each step assumes that the previous ones are complete, so callers should take only the first.
+    """
+
+    def visible_resources(kind: str) -> list[Resource]:
         resources = (stored.resource for stored in catalog.list(kind))
         return [each for each in resources if who.may(Role.VIEWER, each.project)]
 
-    families = {each.name: each.project for each in visible("ModelFamily")}
+    families = {each.name: each.project for each in visible_resources("ModelFamily")}
     projects = (stored.resource.name for stored in catalog.list("Project"))
     if not (families or any(who.may(Role.VIEWER, project) for project in projects)):
         yield "tondo apply PROJECT", ""
     library = platform.library()
     tables = platform.lake().tables() if platform.has_lake else ()
-    sources = {each.name: each.project for each in visible("Source")}
+    sources = {each.name: each.project for each in visible_resources("Source")}
     for source in library.sources():
         is_empty = source.table not in tables and source.stream is None and source.at is None
         if is_empty and source.name in sources:
@@ -62,13 +65,13 @@ def _commands(
             yield f"tondo train {family}{promote}", project
         elif CHAMPION not in aliases_of(gallery.history(family)):
             yield f"tondo models promote {versions[-1].name}", project
-    views = {each.name: each.project for each in visible("FeatureView")}
+    views = {each.name: each.project for each in visible_resources("FeatureView")}
     for family in families:
         service = gallery.get(family, CHAMPION).service
         for view in views_to_materialize(platform.online(), library, service):
             # A view that another project shares can only be materialized there.
             yield f"tondo features materialize {view}", views.get(view, EVERYWHERE)
-    for deployment in visible("Deployment"):
+    for deployment in visible_resources("Deployment"):
         spec = DeploymentSpec.model_validate(deployment.spec)
         version = gallery.get(spec.family, spec.reference)
         request = example_of(platform, version, spec.part)
@@ -76,5 +79,5 @@ def _commands(
 
 
 def views_to_materialize(online: OnlineStore, library: Library, service: str) -> list[str]:
-    """The views of a service that are not in the online store."""
+    """Returns the names of a feature service's views that have not been materialized."""
     return unmaterialized_views(online, resolve(library, service))

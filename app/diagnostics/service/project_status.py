@@ -22,9 +22,10 @@ _NOT_RUNNING = (DOWN, "not answering", "-", "0")
 
 
 def visible_rows(platform: Platform, who: Identity, rows: Sequence[StatusRow]) -> list[StatusRow]:
-    """The rows of the caller's projects, and the state of the parts that all projects share.
+    """Returns the status rows for the caller's projects and for shared components.
 
-    The details of a shared part can name any project, so they need a role in all of them.
+    Details of shared components can mention any project, so they are hidden unless the caller can
+    view all projects.
     """
     if who.may(Role.OPERATOR, EVERYWHERE):
         return list(rows)
@@ -39,7 +40,7 @@ def visible_rows(platform: Platform, who: Identity, rows: Sequence[StatusRow]) -
 
 
 def findings(rows: Sequence[StatusRow], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
-    """A finding for each row of the status, and for each problem that needs attention."""
+    """Converts status rows and open issues into ``tondo doctor`` findings."""
     for row in rows:
         state, summary = _state(row), f"desired: {row.desired}, running: {row.running}"
         if state == OK:

@@ -39,7 +39,7 @@ from tondo.features.offline.lake import Lake
 _TIMEOUT_S = 10.0
 _ZERO_COUNTS = Counts()
 _STALE_AFTER = MINUTE
-"""Counts arrive every few seconds, so a gap this long means that counting has stopped."""
+"""How long without new counts before counting is considered to have stopped."""
 
 
 class ModelLevels(NamedTuple):
@@ -55,8 +55,8 @@ class ModelLevels(NamedTuple):
     @property
     def budget_left(self) -> float | None:
         """The fraction of the error budget that remains, or None if there is too little data."""
-        used = self.month.spent(self.promised.slo.availability)
-        return None if used is None else max(1 - used, 0.0)
+        used_fraction = self.month.spent(self.promised.slo.availability)
+        return None if used_fraction is None else max(1 - used_fraction, 0.0)
 
     def data(self) -> ServiceLevels:
         """Returns the service levels as an API result."""
@@ -86,18 +86,18 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelLevels]:
 
     Raises NotFound if the project does not exist.
     """
-    observed = _LedgerSnapshot(platform)
+    snapshot = _LedgerSnapshot(platform)
     with platform.catalog() as catalog:
         if project:
             catalog.get("Project", project)
         resources = catalog.resources("Chain", "Deployment", "Project")
-        created = catalog.creation_times("Chain", "Deployment") if observed.downtime else {}
-        signals = replace(observed.signals, unserved=_unserved_reasons(catalog))
+        created = catalog.creation_times("Chain", "Deployment") if snapshot.downtime else {}
+        signals = replace(snapshot.signals, unserved=_unserved_reasons(catalog))
     projects, levels = projects_in(resources), []
     for model, resource in (served_models(resources) | dict(chains_in(resources))).items():
         if project in ("", resource.project):
             spec, since = projects[resource.project], created.get(resource.address, 0)
-            month, hour = (observed.period(model, length, since) for length in (WINDOW, RECENT))
+            month, hour = (snapshot.period(model, length, since) for length in (WINDOW, RECENT))
             health = signals.health(model, resource.address, spec.slo.availability)
             levels.append(ModelLevels(model, resource, spec, month, hour, health))
     return levels
@@ -117,10 +117,12 @@ def unhealthy_deployments(platform: Platform, deployments: Iterable[Resource]) -
 
 
 def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
-    """Maps each deployment or chain that is not serving to the reason, by address."""
+    """Returns why each unavailable deployment or chain is not serving, keyed by address."""
     stored = catalog.list("Chain", "Deployment")
     deployments = (each for each in stored if each.resource.kind == "Deployment")
-    reasons = {d.resource.address: why for d in deployments if (why := why_unserved(d.status))}
+    reasons = {
+        d.resource.address: reason for d in deployments if (reason := why_unserved(d.status))
+    }
     if not reasons:
         return {}
     resources = [each.resource for each in stored]
@@ -132,7 +134,7 @@ def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
 
 
 class _LedgerSnapshot:
-    """The counts in the ledger, plus any downtime or unobserved time since its last entry."""
+    """A snapshot of the SLO ledger, including downtime or monitoring gaps since its last entry."""
 
     def __init__(self, platform: Platform) -> None:
         self._now = now = platform.clock.now()
@@ -142,9 +144,9 @@ class _LedgerSnapshot:
         self._unobserved, self._ongoing = 0, Downtime(now, now)
         self.downtime = list(coverage.downtime)
         if is_running:
-            silence = now - (coverage.until or _started_at(platform))
-            self._unobserved = silence if silence > _STALE_AFTER else 0
-        elif coverage.until is not None:  # the ledger gets this downtime at the next start
+            gap = now - (coverage.until or _started_at(platform))
+            self._unobserved = gap if gap > _STALE_AFTER else 0
+        elif coverage.until is not None:  # recorded in the ledger at the next start
             self._ongoing = Downtime(coverage.until, now)
             self.downtime.append(self._ongoing)
         self._downtime_since = cache(lambda at: sum(each.length(at) for each in self.downtime))
@@ -152,7 +154,7 @@ class _LedgerSnapshot:
         self.signals = HealthSignals(
             is_running=is_running,
             has_door=not any(
-                end == coverage.until and share == 1 for _, end, share in self.downtime
+                end == coverage.until and fraction == 1 for _, end, fraction in self.downtime
             ),
             unobserved=self._unobserved,
             last_minute=ledger.last_minute(now),
@@ -166,14 +168,16 @@ class _LedgerSnapshot:
             max(self._now - length, created_at),
         )
         estimated = self._coverage.estimates.get(length, {}).get(model, 0)
-        if missed := round(self._coverage.rates.get(model, 0) * self._ongoing.length(start)):
-            counts = replace(counts, failed=counts.failed + missed)
+        if missed_requests := round(
+            self._coverage.rates.get(model, 0) * self._ongoing.length(start)
+        ):
+            counts = replace(counts, failed=counts.failed + missed_requests)
         downtime, unobserved = self._downtime_since(start), min(self._unobserved, length)
-        return Period(counts, self._now - start, estimated + missed, downtime, unobserved)
+        return Period(counts, self._now - start, estimated + missed_requests, downtime, unobserved)
 
 
 def _started_at(platform: Platform) -> int:
-    """When the running platform was started or restarted (UTC µs)."""
+    """Returns when the platform was last started or restarted (UTC µs)."""
     with suppress(FileNotFoundError):
         return platform.home.cluster.stat().st_mtime_ns // 1_000
     return platform.clock.now()
@@ -217,17 +221,17 @@ def _counts(period: Period) -> SloPeriod:
 
 @dataclass(eq=False)
 class _FreshnessCache:
-    """Finds the newest event of each source, once for all deployments."""
+    """Caches source freshness lookups across deployments."""
 
     platform: Platform
     now: int
     _cache: dict[tuple[str, int], Freshness] = field(default_factory=dict)
 
     def of(self, service: str, allowed: int) -> list[SourceFreshness]:
-        """The sources that a service reads, and whether each had an event in the allowed time."""
+        """Returns the freshness of each source that a feature service reads."""
         try:
             views = resolve(self._library, service).views
-        except TondoError:  # it cannot be planned yet
+        except TondoError:  # the service cannot be resolved yet
             return []
         sources = {view.view.source.name: view.view.source for view in views}
         return [self._freshness(source, allowed).data() for source in sources.values()]

@@ -36,15 +36,15 @@ _DRAINING_PREFIX = "model "
 JOBS = "jobs/"
 """Subject prefix for Ray jobs."""
 API = "tondo-api"
-"""The Serve application of the control API."""
+"""The name of the control API's Serve application."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusRow:
-    """One process or deployment: its desired and actual state, and why they differ.
+    """The desired and actual state of a process or deployment, and why they differ.
 
-    ``subject`` is what the row is about (see ``ownership``), or "" for a part that all projects
-    share.
+    ``subject`` identifies the owning resource for access control (see ``ownership``). It is empty
+    for components shared by all projects.
     """
 
     process: str
@@ -85,34 +85,36 @@ class ClusterSnapshot:
 
 
 def status(platform: Platform) -> list[StatusRow]:
-    """The process table, as far as it can be determined."""
+    """Returns the status of every process and deployment, even if the cluster is unreachable."""
     cluster = read_cluster(platform.home.cluster)
     with platform.catalog() as catalog:
         stored = catalog.list()
     library = platform.library()
-    offline = _offline_features(platform, library, stored)
+    view_rows = _offline_features(platform, library, stored)
     deployments = [each for each in stored if each.resource.kind == "Deployment"]
-    live = (
+    snapshot = (
         _query_with_timeout(platform.home, platform.settings, cluster)
         if cluster and cluster.alive()
         else None
     )
-    if not isinstance(live, ClusterSnapshot):
-        why = "the platform is not running: tondo up"
-        down = (replace(_deployment(each), running=DOWN, why=why) for each in deployments)
-        return [_ray_down_row(cluster, live), *down, *offline]
+    if not isinstance(snapshot, ClusterSnapshot):
+        reason = "the platform is not running: tondo up"
+        deployment_rows = (
+            replace(_deployment(each), running=DOWN, why=reason) for each in deployments
+        )
+        return [_ray_down_row(cluster, snapshot), *deployment_rows, *view_rows]
     assert cluster is not None
     return [
         _ray(cluster),
-        _control(live),
-        *_serving_rows(platform.settings, live),
-        *_api(platform.settings, live),
-        *_services(platform.home, live),
-        *_actors(platform.settings, library, live),
-        *(StatusRow(job, "running", "running", subject=f"{JOBS}{job}") for job in live.jobs),
+        _control(snapshot),
+        *_serving_rows(platform.settings, snapshot),
+        *_api(platform.settings, snapshot),
+        *_services(platform.home, snapshot),
+        *_actors(platform.settings, library, snapshot),
+        *(StatusRow(job, "running", "running", subject=f"{JOBS}{job}") for job in snapshot.jobs),
         *map(_deployment, deployments),
         *_draining_rows(platform.home, stored),
-        *offline,
+        *view_rows,
     ]
 
 
@@ -125,7 +127,10 @@ def _ray_down_row(cluster: Cluster | None, problem: str | None) -> StatusRow:
 
 
 def _query_with_timeout(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot | str:
-    """Returns the cluster's state or an error message; times out, as Ray hangs on a dead head."""
+    """Returns a cluster snapshot, or an error message if the query fails or times out.
+
+    The timeout is needed because Ray hangs when the head is dead.
+    """
     results: SimpleQueue[ClusterSnapshot | str] = SimpleQueue()
 
     def query() -> None:
@@ -134,7 +139,7 @@ def _query_with_timeout(home: Home, settings: Settings, cluster: Cluster) -> Clu
         except Exception as error:
             results.put(f"{type(error).__name__}: {error}".splitlines()[0])
 
-    # A daemon thread, so that this process can end while Ray is still waiting.
+    # A daemon thread, so that this process can exit while Ray is still waiting.
     Thread(target=query, daemon=True).start()
     try:
         return results.get(timeout=3 * _TIMEOUT_S)
@@ -185,9 +190,9 @@ def _actor_states(cluster: Cluster) -> dict[str, str]:
 
     # Without an address Ray queries the cluster that was started last on this machine.
     actors = list_actors(cluster.dashboard, limit=1_000)
-    ours = [a for a in actors if a.name and a.ray_namespace == NAMESPACE]
+    tondo_actors = [a for a in actors if a.name and a.ray_namespace == NAMESPACE]
     # If two actors share a name, the live one wins.
-    return {a.name: a.state for a in sorted(ours, key=lambda a: a.state != "DEAD")}
+    return {a.name: a.state for a in sorted(tondo_actors, key=lambda a: a.state != "DEAD")}
 
 
 def _serve_state(application: str) -> tuple[str, int | None]:
@@ -216,28 +221,28 @@ def _ray(cluster: Cluster) -> StatusRow:
     )
 
 
-def _control(live: ClusterSnapshot) -> StatusRow:
-    control = live.control
+def _control(snapshot: ClusterSnapshot) -> StatusRow:
+    control = snapshot.control
     if not control:
         return StatusRow("tondo:control", UP, DOWN, "restart it: tondo up")
     if "failure" in control:
         return StatusRow("tondo:control", UP, "not answering", control["failure"])
     counts = f"{control['steps']} steps, {control['failures']} failed"
-    last = f"; last: {control['last_failure']}" if control["last_failure"] else ""
-    return StatusRow("tondo:control", UP, UP, counts + last)
+    last_failure = f"; last: {control['last_failure']}" if control["last_failure"] else ""
+    return StatusRow("tondo:control", UP, UP, counts + last_failure)
 
 
-def _serving_rows(settings: Settings, live: ClusterSnapshot) -> Iterator[StatusRow]:
+def _serving_rows(settings: Settings, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
     minimum, maximum = settings.min_replicas, settings.serving.replica_limit
     desired = str(minimum) if maximum == minimum else f"{minimum} to {maximum}"
-    for tier, (state, running) in live.serving.items():
+    for tier, (state, running) in snapshot.serving.items():
         name = f"predictor replicas, tier {tier}" if tier else "predictor replicas"
-        why = "" if running is not None and minimum <= running <= maximum else state
-        yield StatusRow(name, desired, "-" if running is None else str(running), why)
-    for model, dedicated in sorted(live.own.items()):
-        why = "" if minimum <= dedicated.running <= maximum else dedicated.state
+        reason = "" if running is not None and minimum <= running <= maximum else state
+        yield StatusRow(name, desired, "-" if running is None else str(running), reason)
+    for model, dedicated in sorted(snapshot.own.items()):
+        reason = "" if minimum <= dedicated.running <= maximum else dedicated.state
         routing = "" if dedicated.is_asked else "served by the shared replicas"
-        notes = "; ".join(filter(None, (why, routing)))
+        notes = "; ".join(filter(None, (reason, routing)))
         yield StatusRow(
             f"predictor replicas, {model}",
             desired,
@@ -247,44 +252,46 @@ def _serving_rows(settings: Settings, live: ClusterSnapshot) -> Iterator[StatusR
         )
 
 
-def _api(settings: Settings, live: ClusterSnapshot) -> list[StatusRow]:
+def _api(settings: Settings, snapshot: ClusterSnapshot) -> list[StatusRow]:
     if settings.http.api == "off":
         return []
-    is_up = live.api == "RUNNING"
-    return [StatusRow("control API", UP, UP if is_up else DOWN, "" if is_up else live.api.lower())]
+    is_up = snapshot.api == "RUNNING"
+    return [
+        StatusRow("control API", UP, UP if is_up else DOWN, "" if is_up else snapshot.api.lower())
+    ]
 
 
-def _services(home: Home, live: ClusterSnapshot) -> Iterator[StatusRow]:
+def _services(home: Home, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
     try:
         services = started_services(home)
     except DamagedData as error:
         yield StatusRow("optional services", UP, "-", f"{error.what}. {error.hint}")
         return
     for service in services:
-        if live.services is None:
+        if snapshot.services is None:
             yield StatusRow(service.title, UP, "-", "Serve is not responding")
-        elif service in live.services:
+        elif service in snapshot.services:
             yield StatusRow(service.title, UP, UP)
         else:
             yield StatusRow(service.title, UP, DOWN, f"start it: {service.command} start")
 
 
-def _actors(settings: Settings, library: Library, live: ClusterSnapshot) -> list[StatusRow]:
+def _actors(settings: Settings, library: Library, snapshot: ClusterSnapshot) -> list[StatusRow]:
     from tondo.app.cluster.service.loop.plane import desired_actors
     from tondo.app.installation.actor_names import stream_actors
 
     streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
     rows, caches = [], settings.online.cache_actors
-    for name in sorted(desired_actors(library, caches, live.apart)):
-        state = live.actors.get(name, "DEAD")
+    for name in sorted(desired_actors(library, caches, snapshot.apart)):
+        state = snapshot.actors.get(name, "DEAD")
         is_up = state == "ALIVE"
-        why = _format_worker_health(live.streams.get(name)) if is_up else state.lower()
-        rows.append(StatusRow(name, UP, UP if is_up else DOWN, why, streams.get(name, "")))
+        reason = _format_worker_health(snapshot.streams.get(name)) if is_up else state.lower()
+        rows.append(StatusRow(name, UP, UP if is_up else DOWN, reason, streams.get(name, "")))
     return rows
 
 
 def _format_worker_health(health: StreamWorkerHealth | None) -> str:
-    """The health of a stream worker as one line."""
+    """Formats a stream worker's health as a one-line summary."""
     if health is None:
         return ""
     parts = [f"{health['backlog_events']:,} events behind"]
@@ -310,13 +317,13 @@ def _message_counts(health: StreamWorkerHealth) -> str:
         f"tombstones + {topic['dead_letters']:,} dead letters"
     )
     counts = {"replayed": topic["replayed"], "unread": topic["unread"]}
-    others = [f"{count:,} {name}" for name, count in counts.items() if count]
-    others += [f"{count:,} without {name}" for name, count in topic["missing"].items()]
+    details = [f"{count:,} {name}" for name, count in counts.items() if count]
+    details += [f"{count:,} without {name}" for name, count in topic["missing"].items()]
     if health["rejected_after_copy"]:
-        others.append(f"{health['rejected_after_copy']:,} rejected later, see its dead letters")
+        details.append(f"{health['rejected_after_copy']:,} rejected later, see its dead letters")
     if health["duplicates"]:
-        others.append(f"{health['duplicates']:,} dropped for a duplicate event_id")
-    return f"{text} ({', '.join(others)})" if others else text
+        details.append(f"{health['duplicates']:,} dropped for a duplicate event_id")
+    return f"{text} ({', '.join(details)})" if details else text
 
 
 def _draining_rows(home: Home, stored: tuple[StoredResource, ...]) -> list[StatusRow]:
@@ -324,34 +331,39 @@ def _draining_rows(home: Home, stored: tuple[StoredResource, ...]) -> list[Statu
     state = load_state(home.serving_state)
     deployed = deployed_models(each.resource for each in stored)
     models = () if state is None else state.models
-    deleted = {m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT}
+    draining_versions = {
+        m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT
+    }
     return [
-        StatusRow(f"{_DRAINING_PREFIX}{name}", "-", f"version {number}", subject=f"models/{name}")
-        for name, number in deleted.items()
+        StatusRow(f"{_DRAINING_PREFIX}{name}", "-", f"version {version}", subject=f"models/{name}")
+        for name, version in draining_versions.items()
     ]
 
 
 def is_leaving(process: str, model: str) -> bool:
-    """Returns whether a row is for a deleted deployment's model; "" matches any model."""
+    """Returns whether a status row refers to a model whose deployment was deleted.
+
+    If ``model`` is empty, any such model matches.
+    """
     return process == _DRAINING_PREFIX + model if model else process.startswith(_DRAINING_PREFIX)
 
 
 def _deployment(stored: StoredResource) -> StatusRow:
     status, ready = stored.status, stored.status.condition("Ready")
     serving = status.detail.get("serving")
-    unserved = why_unserved(status)
-    running = f"version {serving['version']}" if serving and not unserved else "-"
-    why = "" if status.phase == "Steady" else f"{status.phase}: {ready.message if ready else ''}"
-    if serving and unserved:
-        why = f"{status.phase}: {unserved}"
+    unserved_reason = why_unserved(status)
+    running = f"version {serving['version']}" if serving and not unserved_reason else "-"
+    reason = "" if status.phase == "Steady" else f"{status.phase}: {ready.message if ready else ''}"
+    if serving and unserved_reason:
+        reason = f"{status.phase}: {unserved_reason}"
     address = stored.resource.address
-    return StatusRow(address, _reference(stored), running, why, address)
+    return StatusRow(address, _reference(stored), running, reason, address)
 
 
 def _offline_features(
     platform: Platform, library: Library, stored: tuple[StoredResource, ...]
 ) -> list[StatusRow]:
-    """The views that a deployed model reads but that are not in the online store."""
+    """Returns a row for each unmaterialized view that a deployed model depends on."""
     resources = [each.resource for each in stored]
     families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
     services = {service for family, service in services_of(resources).items() if family in families}
@@ -366,6 +378,6 @@ def _offline_features(
 
 
 def _reference(deployment: StoredResource) -> str:
-    """``family:3`` or ``family@alias``, as on the command line."""
+    """Formats a deployment's model reference as ``family:3`` or ``family@alias``."""
     family, version = deployment.resource.spec["family"], str(deployment.resource.spec["version"])
     return f"{family}:{version}" if version.isdecimal() else f"{family}@{version.removeprefix('@')}"

@@ -10,13 +10,13 @@ from tondo.app.row_values import without_any_values
 from tondo.serving.refusals import is_denial
 
 ACCESS = "Access"
-"""The kind of an entry about a request; its name is the request's path."""
+"""The entry kind for API requests. The entry's name is the request path."""
 DONE, DRY_RUN, RUNNING = "done", "dry run", "running"
 REFUSED, FAILED, CANCELLED = "refused", "failed", "cancelled"
 INTERRUPTED = "interrupted"
-"""The process was killed, so the change may have been made fully, partly or not at all."""
+"""The outcome when the process was killed. The change may or may not have been applied."""
 NOT_RECORDED = "unknown"
-"""The outcome of an entry from a release that did not record outcomes."""
+"""The outcome for entries written by older releases, which did not record one."""
 UNSUCCESSFUL = (REFUSED, FAILED, CANCELLED, INTERRUPTED)
 FAILED_SUFFIX = " failed"
 """Appended to an unsuccessful action's name, for clients that predate ``outcome``."""
@@ -24,12 +24,12 @@ FORMAT = 2
 
 _SECRETS = (
     (re.compile(r"tondo_[\w-]{40,}|eyJ[\w-]{8,}\.[\w.-]*", re.ASCII), "***"),  # keys and JWTs
-    # Azure writes its container where other URLs have a user, and erasures find backups by it.
+    # Skip abfss URLs: their user part is the Azure container, which erasure needs to find backups.
     (re.compile(r"(?<!abfss)://[^\s/]*@"), "://***@"),
     (re.compile(r"(?i)(password|secret|token|signature|api_?key)=[^\s,&]+"), r"\1=***"),
 )
 _URL_PATH = re.compile(r"(https?://[^\s/?]+)[/?]\S+")
-"""The path of a webhook's URL is its secret."""
+"""Matches URL paths, which are redacted because webhook URLs embed a secret in the path."""
 _MAX_TEXT_LENGTH, _MAX_REASON_BYTES = 4_000, 300
 
 
@@ -53,7 +53,7 @@ class AuditChange:
     format: int = 1
 
     def as_failure(self) -> AuditChange:
-        """Converts an entry whose action ends with " failed", and whose ``what`` is the reason."""
+        """Converts an ``"<action> failed"`` entry to a failure, with ``what`` as the reason."""
         action = self.action.removesuffix(FAILED_SUFFIX)
         return replace(self, action=action, outcome=FAILED, what="", reason=self.what)
 
@@ -78,7 +78,10 @@ def outcome_of(error: BaseException) -> str:
 
 
 def reason_for(error: BaseException) -> str:
-    """Returns the failure reason; for unexpected errors only the type, to avoid leaking data."""
+    """Returns the failure reason to record for an error.
+
+    Unexpected errors are reduced to their type name, since their message could leak data.
+    """
     return error.what if isinstance(error, TondoError) else type(error).__name__
 
 

@@ -1,11 +1,10 @@
-"""The part of the audit log for attempts that leave no new resource or model version.
+"""The audit log for operations that do not create a resource or model version.
 
-It is a file to which any process of this installation appends, one line for each attempt that has
-ended. Each line has the hash of the one before, as in the audit log of the GenAI Gateway.
+Any process can append to the log file, one line per finished attempt. Lines are hash-chained, as in
+the GenAI Gateway's audit log.
 
-Until it ends, an attempt is a file in ``run/audit/attempts`` that its process keeps locked. The
-system releases the lock when the process dies, and the next user of the log then appends the
-attempt as interrupted.
+A running attempt is represented by a locked file in ``run/audit/attempts``. If its process dies,
+the OS releases the lock, and the next process to use the log records the attempt as interrupted.
 """
 
 from __future__ import annotations
@@ -71,7 +70,7 @@ class Attempt:
 def record_change(
     platform: Platform, kind: str, name: str, action: str, what: str = "", actor: str = ""
 ) -> None:
-    """Records a change that has been made. Raises Unavailable if it cannot, as on a full disk.
+    """Appends a completed change to the audit log. Raises Unavailable if the write fails.
 
     An ``action`` that ends with " failed" records a failure, with ``what`` as its reason.
     """
@@ -93,11 +92,11 @@ def audit_attempt(
     required: bool = True,
     is_sensitive: bool = False,
 ) -> Iterator[Attempt]:
-    """Records an attempt before the block runs, and its outcome afterwards.
+    """Records an attempt before the block runs, and its outcome afterward.
 
-    Raises Unavailable instead of running the block if the attempt cannot be recorded. With
-    ``required=False`` that is only a warning, for what must always be possible, such as a backup.
-    With ``is_sensitive``, only the type of an error is recorded: its text may have personal data.
+    If the attempt cannot be recorded, raises Unavailable without running the block. Pass
+    ``required=False`` to log a warning instead, for essential operations such as backups. Pass
+    ``is_sensitive`` to record only an error's type when its message may contain personal data.
     """
     change = AuditChange(
         platform.clock.now(), whoami(), action, kind, name, what, RUNNING
@@ -129,7 +128,7 @@ def audit_attempt(
 def try_record_change(
     platform: Platform, kind: str, name: str, action: str, what: str = ""
 ) -> None:
-    """Like ``record_change``, but only warns if the change cannot be recorded."""
+    """Appends a change to the audit log, logging a warning instead of raising on failure."""
     try:
         record_change(platform, kind, name, action, what)
     except Unavailable as error:
@@ -140,7 +139,7 @@ def try_record_change(
 def audit_failures(
     platform: Platform, kind: str, name: str, action: str, what: str = ""
 ) -> Iterator[None]:
-    """Records the block only if it fails, for changes whose success leaves its own entry."""
+    """Records an audit entry if the block fails. Use it when success is audited separately."""
     try:
         yield
     except (TondoError, OSError) as error:
@@ -151,7 +150,7 @@ def audit_failures(
 def record_failure(
     platform: Platform, error: BaseException, kind: str, name: str, action: str, what: str = ""
 ) -> None:
-    """Records that an attempt ended with an error, unless that was done already. Never raises."""
+    """Records a failed attempt unless the error is already in the audit log. Never raises."""
     if is_recorded(error) or not platform.home.root.exists():
         return
     outcome, reason = outcome_of(error), reason_for(error)
@@ -165,7 +164,7 @@ def record_failure(
 
 
 def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
-    """Records requests that were not carried out, each with its count. Raises Unavailable."""
+    """Records denied or failed requests and their counts. Raises Unavailable on write errors."""
     now, changes = platform.clock.now(), []
     for (actor, interface, path, what, reason, is_denied), count in refusals.items():
         outcome = REFUSED if is_denied else FAILED
@@ -177,7 +176,7 @@ def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None
 
 
 def mark_recorded(error: BaseException) -> None:
-    """Tells outer layers that the audit log has this error already."""
+    """Marks an error as audited so that callers do not record it a second time."""
     setattr(error, _RECORDED_ATTRIBUTE, True)
 
 
@@ -189,20 +188,20 @@ def is_recorded(error: BaseException | None) -> bool:
 
 
 def flush_audit_log(platform: Platform, *, is_final: bool = False) -> list[AuditChange]:
-    """Writes interrupted attempts and past hours' repeat counts; returns the pending entries.
+    """Flushes interrupted attempts and repeat counts from previous hours to the audit log.
 
-    Running attempts and this hour's repeated refusals stay pending. Pass ``is_final`` at shutdown
-    to write those repeats too.
+    Returns the entries that are still pending: running attempts and the current hour's repeated
+    refusals. Pass ``is_final`` at shutdown to flush those refusals too.
     """
     return _snapshot(platform, is_final)[1]
 
 
 def recorded_changes(platform: Platform) -> Iterator[AuditChange]:
-    """The lines of the log in the order in which they were written, then the pending entries."""
+    """Yields all audit log entries in write order, followed by the pending entries."""
     end, pending = _snapshot(platform)
     for position, _, change in lines_after(platform.home, 0):
         if end is not None and position > end:
-            break  # it is among the pending ones
+            break  # written after the snapshot, which lists it as pending
         yield change
     yield from pending
 
@@ -213,24 +212,24 @@ def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, AuditChan
         file.seek(position)
         for line in file:
             if not line.endswith(b"\n"):
-                return  # it is being written, or a crash left half of it
+                return  # a partial line, from a concurrent write or a crash
             position += len(line)
             data = orjson.loads(line)
             yield position, data["hash"], AuditChange(**data["record"])
 
 
 class _AuditWriter:
-    """The log and its pending entries, while this process has the lock. Methods raise OSError."""
+    """Writes to the audit log while its lock is held. Methods raise OSError on failure."""
 
     def __init__(self, platform: Platform, descriptor: int) -> None:
         self._platform, self._descriptor = platform, descriptor
         self._hash, self.end = last_line(descriptor)
 
     def append(self, changes: Iterable[AuditChange]) -> None:
-        """Appends all of the entries durably, or none."""
-        latest, data = self._hash, bytearray()
+        """Appends entries atomically and syncs them to disk."""
+        last_hash, data = self._hash, bytearray()
         for change in changes:
-            latest, line = chained_line(latest, asdict(change))
+            last_hash, line = chained_line(last_hash, asdict(change))
             data += line
         if not data:
             return
@@ -239,12 +238,12 @@ class _AuditWriter:
             os.ftruncate(self._descriptor, self.end)
             raise OSError("no space left on device")
         os.fsync(self._descriptor)
-        self._hash, self.end = latest, self.end + len(data)
+        self._hash, self.end = last_hash, self.end + len(data)
 
     def append_limited(
         self, changes: Iterable[tuple[AuditChange, str]], *, is_final: bool = False
     ) -> None:
-        """Appends or counts entries, each with its interface; see ``RefusalLimits``."""
+        """Appends (entry, interface) pairs, subject to the rate limits in ``RefusalLimits``."""
         limits = _read_limits(self._platform.home)
         before, lines = limits.to_json(), limits.advance(self._platform.clock.now())
         for change, interface in changes:
@@ -258,20 +257,23 @@ class _AuditWriter:
                 temporary.write_bytes(after)
                 self.append(lines)
 
-    def begin(self, path: Path, change: AuditChange, held: ExitStack) -> int:
-        """Stores a running attempt, and returns its file, which is locked until ``held`` ends."""
+    def begin(self, path: Path, change: AuditChange, stack: ExitStack) -> int:
+        """Creates the file for a running attempt and returns its descriptor.
+
+        The file stays locked until ``stack`` is closed.
+        """
         self.append_abandoned()
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
-        held.callback(os.close, descriptor)
+        stack.callback(os.close, descriptor)
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         _write_state(descriptor, change)
         return descriptor
 
     def append_abandoned(self) -> None:
-        """Appends the attempts that no process holds any more."""
-        for path, change, is_held in _open_attempts(self._platform.home):
-            if not is_held:
+        """Moves abandoned attempts, whose files are no longer locked, into the log."""
+        for path, change, is_locked in _open_attempts(self._platform.home):
+            if not is_locked:
                 self.append([change] if change else [])
                 path.unlink()
 
@@ -299,7 +301,7 @@ def _translate_os_errors(platform: Platform, subject: str) -> Iterator[None]:
 
 
 def _finish_attempt(platform: Platform, path: Path, descriptor: int, change: AuditChange) -> None:
-    """Moves an attempt into the log. Never raises, because its outcome stands either way."""
+    """Moves a finished attempt into the log. Never raises, as the operation has already run."""
     try:
         with _lock_log(platform) as log:
             if change.outcome == REFUSED:
@@ -310,7 +312,7 @@ def _finish_attempt(platform: Platform, path: Path, descriptor: int, change: Aud
     except OSError as error:
         _log.warning("%s %s is not in the audit log yet: %s", change.action, change.name, error)
         with suppress(OSError):
-            _write_state(descriptor, change)  # for the next user of the log
+            _write_state(descriptor, change)  # the next writer will append it
 
 
 def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[AuditChange]]:
@@ -322,7 +324,7 @@ def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, l
             log.append_abandoned()
             log.append_limited([], is_final=is_final)
             return log.end, _pending(platform.home)
-    except OSError:  # a full or read-only disk must not keep anybody from reading
+    except OSError:  # a full or read-only disk must not prevent reads
         return None, _pending(platform.home)
 
 
@@ -332,23 +334,23 @@ def _pending(home: Home) -> list[AuditChange]:
 
 
 def _open_attempts(home: Home) -> Iterator[tuple[Path, AuditChange | None, bool]]:
-    """Each attempt's file, its entry if that was written fully, and whether a process holds it."""
+    """Yields (path, entry, is_locked) per attempt file. The entry is None if it is incomplete."""
     for path in sorted(_attempts_dir(home).glob("*")):
         with path.open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                is_held = False
+                is_locked = False
             except BlockingIOError:
-                is_held = True
+                is_locked = True
             states = file.read().split(b"\n")[:-1]
         change = AuditChange(**orjson.loads(states[-1])) if states else None
-        if change and change.outcome == RUNNING and not is_held:
-            work = path.name.partition(".")[2]
-            if work and OperationStore(home.work).was_cancelled(work):
+        if change and change.outcome == RUNNING and not is_locked:
+            operation_id = path.name.partition(".")[2]
+            if operation_id and OperationStore(home.work).was_cancelled(operation_id):
                 change = replace(change, outcome=CANCELLED)
             else:
                 change = replace(change, outcome=INTERRUPTED, reason=_KILLED_REASON)
-        yield path, change, is_held
+        yield path, change, is_locked
 
 
 def _write_state(descriptor: int, change: AuditChange) -> None:
@@ -361,7 +363,7 @@ def _write_state(descriptor: int, change: AuditChange) -> None:
 def _read_limits(home: Home) -> RefusalLimits:
     try:
         return RefusalLimits.from_json(_limits_file(home).read_bytes())
-    except (FileNotFoundError, ValueError, KeyError, TypeError):  # a power cut may empty the file
+    except (FileNotFoundError, ValueError, KeyError, TypeError):  # e.g. truncated by power loss
         return RefusalLimits()
 
 

@@ -1,9 +1,10 @@
-"""Decides which refusals get their own line in the audit log, so that a flood cannot fill the disk.
+"""Rate-limits audit entries for denied requests so that a flood cannot fill the disk.
 
-The first refusal of a kind in each hour is written at once. Its repeats are counted, and written as
-one more line when the hour ends. After ``MOST_PER_DAY`` first lines, a caller's further refusals
-are all of one kind until the day ends. So a caller adds at most 2 * (500 + 2 * 24) lines a day,
-however many paths, invalid keys and processes are involved, and never uses another caller's share.
+The first occurrence of each distinct refusal in an hour is written immediately. Repeats are counted
+and written as one summary line when the hour ends. Once a caller reaches the daily limit of 500
+first occurrences, further refusals that day are grouped without details. Each caller therefore adds
+at most 2 * (500 + 2 * 24) lines per day, regardless of the number of paths, invalid keys or
+processes, and cannot exhaust another caller's quota.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class RefusalLimits:
 
     @classmethod
     def from_json(cls, data: bytes) -> RefusalLimits:
-        """Reads what ``to_json`` wrote. Raises ValueError, KeyError or TypeError for other data."""
+        """Deserializes the state. Raises ValueError, KeyError or TypeError if it is malformed."""
         state = orjson.loads(data)
         repeats = (AuditChange(**each) for each in state["repeats"])
         return cls(
@@ -61,11 +62,11 @@ class RefusalLimits:
                 self.used[caller] += 1
             else:
                 change = _without_details(change, interface)
-        kind = _dedup_key(change)
-        if kind not in self.repeats:
-            self.repeats[kind] = replace(change, count=0)
+        key = _dedup_key(change)
+        if key not in self.repeats:
+            self.repeats[key] = replace(change, count=0)
             return [change]
-        self.repeats[kind] = replace(change, count=self.repeats[kind].count + change.count)
+        self.repeats[key] = replace(change, count=self.repeats[key].count + change.count)
         return []
 
     def advance(self, now: int) -> list[AuditChange]:
@@ -79,13 +80,13 @@ class RefusalLimits:
         return lines
 
     def pending(self) -> list[AuditChange]:
-        """The repeats that are not written yet."""
+        """Returns the entries whose repeat counts have not been written yet."""
         return [change for change in self.repeats.values() if change.count]
 
     def take_pending(self) -> list[AuditChange]:
-        """Returns the repeats before their hour has ended, and counts from zero again."""
+        """Returns the pending entries and resets their repeat counts."""
         lines = self.pending()
-        self.repeats = {kind: replace(each, count=0) for kind, each in self.repeats.items()}
+        self.repeats = {key: replace(each, count=0) for key, each in self.repeats.items()}
         return lines
 
 

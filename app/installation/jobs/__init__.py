@@ -1,1 +1,1 @@
-"""Work in other processes: Ray jobs, and operations that run in the background."""
+"""Support for Ray jobs and background operations."""

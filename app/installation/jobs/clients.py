@@ -1,9 +1,9 @@
-"""Makes Ray's own clients act as the submitter when they are used inside a job.
+"""Makes Ray's clients authenticate as the submitter when they are used inside a job.
 
-By default they send Ray's token to the dashboard, and whatever they start acts as the operator.
-Given an address such as ``MODULE://…``, they instead import that module and ask it for the real
-address and the headers. ``RAY_API_SERVER_ADDRESS`` takes precedence over the address in a script,
-and ``ray.init()`` does not read it.
+By default, Ray's clients send the cluster token to the dashboard, so any job they start runs as the
+operator. When the address has the form ``MODULE://…``, they import that module and call it to get
+the real address and headers. ``RAY_API_SERVER_ADDRESS`` overrides any address set in a script, and
+does not affect ``ray.init()``.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ def get_job_submission_client_cluster_info(
     if submitter is None or is_state_client():
         url = find_dashboard() if address == "auto" else address
         return client_target(url, headers or {}, metadata)
-    others = {n: value for n, value in (headers or {}).items() if n.lower() != "authorization"}
-    identity = {"Authorization": f"Bearer {job_token()}", PROJECT_HEADER: submitter.project}
-    return client_target(submitter.url, others | identity, metadata)
+    other_headers = {
+        n: value for n, value in (headers or {}).items() if n.lower() != "authorization"
+    }
+    auth_headers = {"Authorization": f"Bearer {job_token()}", PROJECT_HEADER: submitter.project}
+    return client_target(submitter.url, other_headers | auth_headers, metadata)

@@ -16,7 +16,7 @@ _RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
 
 
 def write_progress(folder: Path, step: str, done: int, total: int) -> None:
-    """Reports the current step, how much of it is done, and the total."""
+    """Writes a job's current step and its completed and total counts."""
     write_json_atomically(folder / _PROGRESS, [step, done, total])
 
 
@@ -42,10 +42,10 @@ def read_result(folder: Path) -> Any:
 def write_error(folder: Path, error: BaseException) -> TondoError:
     """Writes a failed job's error, and returns it as a TondoError."""
     failure = wrap_error(error) if isinstance(error, Exception) else AppError(summary_of(error))
-    # A wrapped error has a class that only this process knows.
-    kind = type(failure) if failure is error else AppError
+    # A wrapped error's class does not exist in other processes.
+    error_type = type(failure) if failure is error else AppError
     folder.mkdir(parents=True, exist_ok=True)
-    write_json_atomically(folder / _ERROR, [kind.__name__, failure.what, failure.hint])
+    write_json_atomically(folder / _ERROR, [error_type.__name__, failure.what, failure.hint])
     return failure
 
 
@@ -59,8 +59,8 @@ def read_error(folder: Path) -> TondoError | None:
 
 def error_of(kind: str, what: str, hint: str) -> TondoError:
     """Reconstructs an error that was raised in another process."""
-    kinds = {each.__name__: each for each in _subclasses(TondoError)}
-    return kinds.get(kind, AppError)(what, hint)
+    error_types = {each.__name__: each for each in _subclasses(TondoError)}
+    return error_types.get(kind, AppError)(what, hint)
 
 
 def write_json_atomically(path: Path, data: object) -> None:

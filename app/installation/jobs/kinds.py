@@ -1,4 +1,4 @@
-"""The kinds of background jobs, and how messages describe them."""
+"""Commands and alert titles for each kind of background job."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ class JobDescription(NamedTuple):
 
 
 JOB_KINDS: Mapping[JobKind, JobDescription] = {
-    "experiment": JobDescription("experiment adapt {}", "Experiment/{}", "adapting the shares"),
+    "experiment": JobDescription(
+        "experiment adapt {}", "Experiment/{}", "adapting the traffic split"
+    ),
     "maintain": JobDescription("lake maintain", MAINTENANCE, "lake maintenance", "lake"),
     "rollout": JobDescription(
         "rollout check {}", "Deployment/{}", "comparing the rollout's outcomes"
     ),
-    "snapshot": JobDescription(
-        "features snapshot", SNAPSHOTS, "the snapshot for store outages", "outages"
-    ),
+    "snapshot": JobDescription("features snapshot", SNAPSHOTS, "the outage snapshot", "outages"),
 }

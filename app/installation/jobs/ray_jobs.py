@@ -18,19 +18,19 @@ PROJECT = "project"
 PARENT = "parent"
 """The job metadata key for the job that started a training run or nested job."""
 CHORES = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
-"""The kinds of the platform's background jobs, whose ids are ``KIND-SUBJECT``."""
+"""The platform's background job kinds. Their job ids have the form ``KIND-SUBJECT``."""
 RESERVED = frozenset({_CHORE, PARENT, "job_submission_id"})
-"""Fields in the metadata that users may not set."""
+"""Job metadata keys that users cannot set."""
 _TERMINAL_STATES = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
 
 
 def chosen_id(ray_id: str) -> str:
-    """A job's id as its submitter chose it. Ray may know the job as ``ID@PROJECT``."""
+    """Returns the user-facing job id, without the ``@PROJECT`` suffix."""
     return ray_id.partition("@")[0]
 
 
 def client(cluster: Cluster) -> Any:
-    """Ray's job client. Raises Unavailable if the dashboard is not responding."""
+    """Returns a Ray job client. Raises Unavailable if the dashboard is not responding."""
     import os
 
     os.environ.update(cluster.environment)
@@ -45,7 +45,7 @@ def client(cluster: Cluster) -> Any:
 
 @contextmanager
 def _job_api(cluster: Cluster, subject: str) -> Iterator[Any]:
-    """Ray's job client. Raises NotFound for an unknown job, Unavailable for any other failure."""
+    """Yields a Ray job client, translating its errors to NotFound or Unavailable."""
     jobs = client(cluster)
     try:
         yield jobs
@@ -59,7 +59,7 @@ def _job_api(cluster: Cluster, subject: str) -> Iterator[Any]:
 def ask(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[int, bytes, str]:
     """Sends a raw jobs request to the Ray dashboard; returns the status, body and media type.
 
-    Ray's client has no public way to pass on requests, but knows where the token is.
+    Uses a private method of Ray's client, because it handles token authentication.
     """
     response = client(cluster)._do_request(method, path, data=body)
     return (
@@ -78,9 +78,9 @@ def submit(
     module: str = "tondo",
     variables: Mapping[str, str] | None = None,
 ) -> str:
-    """Starts a module, by default the command line, as a job; returns its id, which is its name.
+    """Submits ``python -m <module>`` as a Ray job and returns its id, which equals ``name``.
 
-    A ``niceness`` above 0 (up to 19) makes it a chore: background work with a low CPU priority.
+    A ``niceness`` of 1 to 19 lowers its CPU priority and marks it as a background job.
     """
     import shlex
     import sys
@@ -98,12 +98,12 @@ def submit(
 
 
 def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
-    """Waits until a job has ended, calling ``tick`` at each poll.
+    """Waits for a job to finish, calling ``tick`` after each poll.
 
-    Raises AppError with the end of its log if it failed.
+    If the job fails, raises AppError with the error from its log.
     """
     for _ in _poll(cluster, job):
-        tick()  # not in _polls, which would blame its errors on the dashboard
+        tick()  # called outside _poll so that its errors are not reported as dashboard errors
 
 
 def _poll(cluster: Cluster, job: str) -> Iterator[None]:
@@ -135,7 +135,7 @@ def stop(cluster: Cluster, job: str) -> None:
 
 
 def delete_job(cluster: Cluster, job: str) -> None:
-    """Removes the record of a job that has ended, so that its id can be used again."""
+    """Deletes a finished job so that its id can be reused. Raises Conflict if it is running."""
     with suppress(NotFound), _job_api(cluster, f"job {job}") as jobs:
         if jobs.get_job_status(job).value not in _TERMINAL_STATES:
             raise Conflict(f"job {job} is still running", "Wait for it to finish.")
@@ -143,7 +143,7 @@ def delete_job(cluster: Cluster, job: str) -> None:
 
 
 def running_jobs(cluster: Cluster) -> tuple[str, ...]:
-    """The ids of the submitted jobs that are running."""
+    """Returns the submission ids of all running jobs."""
     jobs = [job for job in _listed(cluster) if job.status.value == "RUNNING"]
     return tuple(str(job.submission_id) for job in jobs if job.submission_id)
 
@@ -154,7 +154,7 @@ def open_jobs(cluster: Cluster) -> Mapping[str, str]:
 
 
 def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
-    """The metadata of each submitted job that has not ended, by its id."""
+    """Returns the metadata of all unfinished jobs, keyed by submission id."""
     jobs = [job for job in _listed(cluster) if job.status.value not in _TERMINAL_STATES]
     return {str(job.submission_id): job.metadata or {} for job in jobs if job.submission_id}
 
@@ -165,7 +165,7 @@ def open_user_jobs(cluster: Cluster) -> list[str]:
 
 
 def chores_started_before(cluster: Cluster, at: int) -> list[str]:
-    """The ids of the chores that were submitted before a time (UTC µs), and have not ended."""
+    """Returns the ids of unfinished background jobs that started before ``at`` (UTC µs)."""
     return sorted(
         str(job.submission_id)
         for job in _listed(cluster)
@@ -177,7 +177,7 @@ def chores_started_before(cluster: Cluster, at: int) -> list[str]:
 
 
 def stop_chores(cluster: Cluster) -> None:
-    """Stops the running chores; a later run does the rest of their work."""
+    """Stops all running background jobs. Their next run completes any remaining work."""
     with _job_api(cluster, "background jobs") as jobs:
         for job in jobs.list_jobs():
             if job.status.value == "RUNNING" and _CHORE in (job.metadata or {}):
@@ -190,13 +190,13 @@ def _listed(cluster: Cluster) -> list[Any]:
 
 
 def _error_from_log(job: str, state: str, log: str) -> AppError:
-    """The error that the job printed, else the last line of its log."""
+    """Extracts a failed job's error from its log, falling back to the last line."""
     lines = [line for line in log.strip().splitlines() if line.strip()]
     what, hint = (
-        next((line.removeprefix(start) for line in reversed(lines) if line.startswith(start)), "")
-        for start in ("Error: ", "Hint: ")
+        next((line.removeprefix(prefix) for line in reversed(lines) if line.startswith(prefix)), "")
+        for prefix in ("Error: ", "Hint: ")
     )
     if what:
         return AppError(what, hint)
-    last = lines[-1] if lines else "its log is empty"
-    return AppError(f"job {job} {state.lower()}: {last}", f"Read its log: ray job logs {job}")
+    last_line = lines[-1] if lines else "its log is empty"
+    return AppError(f"job {job} {state.lower()}: {last_line}", f"View the log: ray job logs {job}")

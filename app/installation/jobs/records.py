@@ -18,9 +18,10 @@ JobKind = Literal["experiment", "maintain", "rollout", "snapshot"]
 
 @dataclass(frozen=True, slots=True)
 class JobRecord:
-    """A job that is running, or is due again at ``retry`` (UTC µs).
+    """The state of a background job that is running or waiting to be retried.
 
-    ``failure`` says why it last failed, and ``failures`` how often it has since its last success.
+    ``retry`` is the time of the next attempt (UTC µs), ``failure`` is the last error message, and
+    ``failures`` is the number of consecutive failures.
     """
 
     kind: JobKind
@@ -31,22 +32,22 @@ class JobRecord:
 
 
 def read_records(home: Home) -> list[JobRecord]:
-    """All records, by kind and subject."""
+    """Returns all background job records, sorted by kind and subject."""
     records = []
     for path in sorted(home.jobs.glob("*.json")):
-        with suppress(FileNotFoundError, ValueError):  # it just succeeded, or the power failed
+        with suppress(FileNotFoundError, ValueError):  # just deleted, or corrupted by a crash
             records.append(JobRecord(**orjson.loads(path.read_bytes())))
     return records
 
 
 def write_record(home: Home, record: JobRecord) -> None:
-    """Adds or replaces a record."""
+    """Creates or overwrites a background job's record."""
     home.jobs.mkdir(parents=True, exist_ok=True)
     write_json_atomically(_path(home, record.kind, record.subject), asdict(record))
 
 
 def clear_record(home: Home, kind: JobKind, subject: str = "") -> None:
-    """Marks a job's work as done, even if it was run manually, clearing its alert and retries."""
+    """Deletes a job's record after a successful run, which clears its alert and retries."""
     _path(home, kind, subject).unlink(missing_ok=True)
 
 

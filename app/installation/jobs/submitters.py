@@ -1,7 +1,7 @@
 """Identifies a job's submitter, and authenticates the job to the control API.
 
 A job gets a signed description of its submitter in an environment variable, which its subprocesses
-and Ray tasks inherit. The value is not a credential, so Ray may show it: the control API also wants
+and Ray tasks inherit. The value is not a credential, so Ray may show it: the control API also needs
 a second signature, which only processes that can read the platform's home can compute.
 
 This prevents mistakes, not attacks. A job runs as the platform's user, and can read all its files.
@@ -41,18 +41,18 @@ AUTOMATIONS = ("Schedule/", "Rule/")
 """Name prefixes of the resources that start training runs automatically."""
 _SEAL, _PROOF = "seal", "proof"
 JOBS_VARIABLE, _SERVE_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
-"""Where Ray's job client and Serve's commands send their requests."""
+"""The variables that set the server address for Ray's job client and the Serve CLI."""
 _JOB_CLIENTS = "tondo.app.installation.jobs.clients://"
 _NO_SERVE = "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
-"""Set as the dashboard address: Serve's CLI cannot send a key, but prints an invalid URL."""
+"""An error message set as the dashboard address, so that the Serve CLI prints it and fails."""
 
 
 @dataclass(frozen=True, slots=True)
 class Delegate(Identity):
-    """A caller's identity, plus the details that its jobs need to act on its behalf.
+    """A caller's identity, plus the details that jobs need to act on the caller's behalf.
 
-    ``groups`` are a person's groups at the identity provider. ``job`` is the Ray job that makes the
-    call, if one does.
+    ``groups`` lists the user's identity provider groups. ``job`` is the id of the calling Ray job,
+    if any.
     """
 
     groups: tuple[str, ...] = ()
@@ -61,11 +61,11 @@ class Delegate(Identity):
 
 @dataclass(frozen=True, slots=True)
 class Submitter:
-    """The key, person, schedule or rule that a job acts for. Roles are looked up at each use.
+    """The API key, user, schedule or rule on whose behalf a job runs.
 
-    ``key_created_at`` tells a key from a later one with the same name. ``url`` is the control API's
-    address inside the cluster, and ``host`` the one that the submitter used, if it is known.
-    ``dashboard`` is the URL of Ray's dashboard, or empty if Ray has to find it.
+    Roles are looked up on every use. ``key_created_at`` distinguishes keys that reuse a name.
+    ``url`` is the control API's in-cluster address, and ``host`` is the address the submitter
+    connected to, if known. ``dashboard`` is the Ray dashboard URL, or empty to auto-detect it.
     """
 
     name: str
@@ -82,22 +82,23 @@ class Submitter:
     def is_at(self, url: str) -> bool:
         """Returns whether a URL points to the platform that is running the job."""
         with suppress(ValueError):
-            theirs, ours = urlsplit(url), urlsplit(self.url)
+            target_url, api_url = urlsplit(url), urlsplit(self.url)
             is_same_server = (
-                theirs.hostname in (*LOOPBACK, ours.hostname) and theirs.port == ours.port
+                target_url.hostname in (*LOOPBACK, api_url.hostname)
+                and target_url.port == api_url.port
             )
-            return is_same_server or bool(self.host and theirs.netloc == self.host)
+            return is_same_server or bool(self.host and target_url.netloc == self.host)
         return False
 
 
 def current_submitter() -> Submitter | None:
     """Returns the submitter of the job that this process belongs to, or None."""
-    sealed = _sealed_submitter()
-    return _decode(sealed.partition(".")[0]) if sealed else None
+    signed_value = _sealed_submitter()
+    return _decode(signed_value.partition(".")[0]) if signed_value else None
 
 
 def current_job() -> str:
-    """The Ray job that this process or this API call belongs to; empty if there is none."""
+    """Returns the id of the Ray job behind this process or API call, or "" if there is none."""
     who = caller.get()
     if isinstance(who, Delegate):
         return who.job
@@ -108,21 +109,21 @@ def current_job() -> str:
 def submitter_for(platform: Platform, who: Identity | None, project: str) -> Submitter | None:
     """Returns the submitter for a job started by ``who``, defaulting to the current submitter.
 
-    None for a user of the platform's own machine, and while access control is off. Raises
+    Returns None for a local user, or if access control is disabled. Raises
     Unauthorized if the caller's key has just been revoked.
     """
-    inherited = current_submitter()
+    parent_submitter = current_submitter()
     if who is None or not who.name:
-        return inherited and replace(inherited, project=project)
+        return parent_submitter and replace(parent_submitter, project=project)
     if platform.settings.http.auth == "off":
         return None
     # In a background worker, `who` has only a name and roles; the rest is in the environment.
-    origin = who if isinstance(who, Delegate) else inherited
+    origin = who if isinstance(who, Delegate) else parent_submitter
     origin = origin if origin and origin.name == who.name else None
     created_at = None
     if who.name.startswith(KEY):
-        times = {key.identity.name: key.created_at for key in platform.keys().list()}
-        if (created_at := times.get(who.name)) is None:
+        creation_times = {key.identity.name: key.created_at for key in platform.keys().list()}
+        if (created_at := creation_times.get(who.name)) is None:
             raise Unauthorized(f"{who.name} was revoked or has expired", "Use a valid key.")
     cluster, http = platform.cluster(), platform.settings.http
     return Submitter(
@@ -156,20 +157,20 @@ def variables_for(submitter: Submitter | None) -> dict[str, str]:
 
 
 def is_set_by_platform(name: str, value: object) -> bool:
-    """Whether a job's environment variable comes from ``variables_for``."""
+    """Returns whether a job's environment variable was set by Tondo rather than the user."""
     return name == SUBMITTER_VARIABLE or str(value).startswith((_JOB_CLIENTS, _NO_SERVE))
 
 
 def inherited_variables() -> dict[str, str]:
     """Returns the variables that propagate the current submitter to a non-child process."""
-    sealed = _sealed_submitter()
-    return {SUBMITTER_VARIABLE: sealed} if sealed else {}
+    signed_value = _sealed_submitter()
+    return {SUBMITTER_VARIABLE: signed_value} if signed_value else {}
 
 
 def job_token() -> str:
-    """The bearer token of this process's job. Raises Unavailable on a node without the secret."""
-    sealed = _sealed_submitter()
-    home = Home(Path(_decode(sealed.partition(".")[0]).home))
+    """Returns the current job's bearer token. Raises Unavailable if the signing key is missing."""
+    signed_value = _sealed_submitter()
+    home = Home(Path(_decode(signed_value.partition(".")[0]).home))
     if not job_secret_file(home).exists():
         sync_home(home)
     try:
@@ -177,16 +178,16 @@ def job_token() -> str:
     except FileNotFoundError:
         what = "this node doesn't have the platform's files, so the job cannot authenticate here"
         raise Unavailable(what, "Call tondo.open() in the task first, or use the driver.") from None
-    return f"{TOKEN_PREFIX}{sealed}.{_sign(secret, _PROOF, sealed)}"
+    return f"{TOKEN_PREFIX}{signed_value}.{_sign(secret, _PROOF, signed_value)}"
 
 
 def verify_token(home: Home, token: str) -> Submitter:
-    """The submitter in a job's bearer token. Raises Unauthorized if it is not genuine."""
-    sealed, _, proof = token.removeprefix(TOKEN_PREFIX).rpartition(".")
-    payload, _, seal = sealed.partition(".")
+    """Verifies a job's bearer token and returns its submitter. Raises Unauthorized if invalid."""
+    signed_value, _, proof = token.removeprefix(TOKEN_PREFIX).rpartition(".")
+    payload, _, seal = signed_value.partition(".")
     with suppress(FileNotFoundError):
         secret = job_secret_file(home).read_bytes()
-        expected = f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, sealed)}"
+        expected = f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, signed_value)}"
         if hmac.compare_digest(f"{seal}.{proof}".encode(), expected.encode()):
             return _decode(payload)
     hint = f"Submit the job again, and don't change {SUBMITTER_VARIABLE} in it."
@@ -199,12 +200,15 @@ def _sealed_submitter() -> str:
 
 @cache
 def _from_ancestors() -> str:
-    """Reads the submitter from the nearest ancestor, for subprocesses with a clean environment."""
+    """Reads the signed submitter from the nearest ancestor process's environment.
+
+    This covers subprocesses that were started with an empty environment.
+    """
     with suppress(psutil.Error):
         for ancestor in psutil.Process().parents():
-            with suppress(psutil.Error, OSError):  # it has ended, or belongs to another user
-                if sealed := ancestor.environ().get(SUBMITTER_VARIABLE):
-                    return str(sealed)
+            with suppress(psutil.Error, OSError):  # it has exited, or belongs to another user
+                if signed_value := ancestor.environ().get(SUBMITTER_VARIABLE):
+                    return str(signed_value)
     return ""
 
 
@@ -218,4 +222,4 @@ def _decode(payload: str) -> Submitter:
         return Submitter(**{**data, "groups": tuple(data["groups"])})
     except (ValueError, TypeError, KeyError):
         what = f"the environment variable {SUBMITTER_VARIABLE} is not valid"
-        raise SettingsError(what, "Don't set it: the platform sets it for each job.") from None
+        raise SettingsError(what, "Unset it. Tondo sets it automatically for each job.") from None

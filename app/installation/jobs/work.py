@@ -69,7 +69,7 @@ class OperationStore:
     def receive_folder(self, by: str, root: str) -> str:
         """Starts a folder upload and returns its id. Raises BadInput.
 
-        The id stands for the folder or file at the relative path ``root``.
+        The id refers to the folder or file at the relative path ``root``.
         """
         _check_path(root)
         self.remove_expired()
@@ -86,7 +86,10 @@ class OperationStore:
         return self._append(self.file(by, id), at, part)
 
     def extend_folder(self, by: str, id: str, path: str, at: int, part: bytes) -> int:
-        """Like ``extend``, for the file at a relative path in a folder. Raises BadInput too."""
+        """Appends a chunk to one file of a folder upload, and returns the file's new size.
+
+        Raises BadInput if ``path`` is invalid, in addition to the errors that ``extend`` raises.
+        """
         directory = self._owned_directory(by, id)
         if not (directory / _ROOT).exists():
             raise NotFound(f"{id} is not a folder", "Create one with POST /folders.")
@@ -95,17 +98,17 @@ class OperationStore:
             raise BadInput(f"{path} is not in {root}", f"Start the path with {root}.")
         file = directory / _FOLDER / path
         if file.is_dir() or any(parent.is_file() for parent in file.parents):
-            raise BadInput(f"{path} uses one name for a file and a folder", "Rename one of them.")
+            raise BadInput(f"{path} conflicts with another file or folder", "Rename one of them.")
         return self._append(file, at, part)
 
     def _append(self, file: Path, offset: int, chunk: bytes) -> int:
         size = file.stat().st_size if file.exists() else 0
         if size != offset:
             raise Conflict(
-                f"the file has {size:,} bytes, not {offset:,}", f"Continue at byte {size}."
+                f"the file has {size:,} bytes, not {offset:,}", f"Resume at byte {size}."
             )
         if size + len(chunk) > MAX_FILE_BYTES:
-            hint = f"Send at most {MAX_FILE_BYTES:,} bytes in one file."
+            hint = f"The maximum file size is {MAX_FILE_BYTES:,} bytes."
             raise TooLarge("the file is too large", hint)
         self._check_free_space(len(chunk))
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -126,17 +129,17 @@ class OperationStore:
         if not (directory / _ROOT).exists():
             return self.file(by, id)
         if not (path := directory / _FOLDER / (directory / _ROOT).read_text()).exists():
-            raise NotFound(f"the folder {id} is empty", "Send its files first.")
+            raise NotFound(f"the folder {id} is empty", "Upload its files first.")
         return path
 
     def begin(self, by: str, home: Path, request: Mapping[str, Any]) -> str:
-        """Starts a process for a request, which ``app/operations/worker.py`` reads; returns its id.
+        """Starts a worker process for a request and returns the operation's id.
 
-        Raises Unavailable while too many others are running.
+        Raises Unavailable if the concurrency limit has been reached.
         """
         self.remove_expired()
         running = [
-            (each / _OWNER).read_text() for each in self._folders() if self._is_running(each)
+            (entry / _OWNER).read_text() for entry in self._folders() if self._is_running(entry)
         ]
         if len(running) >= _MOST or running.count(by) >= _MAX_PER_CALLER:
             what = f"{running.count(by)} of your operations and {len(running)} in total are running"
@@ -154,13 +157,13 @@ class OperationStore:
             start_new_session=True,
             check=True,
         ).stdout.decode()
-        with suppress(psutil.NoSuchProcess):  # it has ended already
+        with suppress(psutil.NoSuchProcess):  # already exited
             started_at = psutil.Process(int(pid)).create_time()
             (directory / _PROCESS).write_text(f"{int(pid)} {started_at}")
         return id
 
     def result(self, by: str, id: str) -> Any:
-        """The operation's result, or None while it runs. Raises its error if it failed."""
+        """Returns an operation's result, or None if it is running. Re-raises any failure."""
         directory = self._owned_directory(by, id)
         if self._is_running(directory):
             return None
@@ -169,7 +172,7 @@ class OperationStore:
         try:
             return read_result(directory)
         except FileNotFoundError:
-            hint = "Start it again. If memory ran out, send fewer rows at once."
+            hint = "Retry the operation. If it ran out of memory, send fewer rows per request."
             raise AppError("the operation was killed, or its machine went down", hint) from None
 
     def progress(self, by: str, id: str) -> tuple[str, int, int] | None:
@@ -186,13 +189,13 @@ class OperationStore:
         return True
 
     def was_cancelled(self, id: str) -> bool:
-        """Whether its caller stopped the work, as opposed to a crash."""
+        """Returns whether an operation was canceled by its owner."""
         return (self.folder / id / _CANCELLED).exists()
 
     def _check_free_space(self, size: int) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
         if shutil.disk_usage(self.folder).free < size + _SPARE:
-            hint = "Ask an operator to free space, or try again tomorrow: old files are removed."
+            hint = "Ask an operator to free space, or retry tomorrow after old uploads expire."
             raise Unavailable("the platform's disk is almost full", hint)
 
     def _create_entry(self, owner: str) -> tuple[str, Path]:
@@ -245,19 +248,19 @@ def entry_file_path(folder: Path, name: str) -> Path:
 
 
 def _check_path(path: str) -> None:
-    """Raises BadInput unless a path stays inside its folder, and a file system can store it."""
+    """Raises BadInput if a relative path escapes its folder or exceeds the length limits."""
     names = path.encode().split(b"/")
     if "\0" in path or any(name in (b"", b".", b"..") for name in names):
         raise BadInput(f"{path!r} is not a plain relative path", "Use a path like day=1/rows.csv.")
     if len(path.encode()) > _MAX_PATH_BYTES or max(map(len, names)) > _MAX_NAME_BYTES:
         hint = (
-            f"Use at most {_MAX_NAME_BYTES} bytes for a name, and {_MAX_PATH_BYTES:,} for a path."
+            f"Names are limited to {_MAX_NAME_BYTES} bytes and paths to {_MAX_PATH_BYTES:,} bytes."
         )
         raise BadInput("the path is too long", hint)
 
 
 def _age_s(directory: Path) -> float:
-    """The age of a folder; 0 for one that was just removed."""
+    """Returns the seconds since a folder was last modified, or 0 if it no longer exists."""
     try:
         return time.time() - directory.stat().st_mtime
     except FileNotFoundError:

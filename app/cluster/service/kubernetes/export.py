@@ -30,14 +30,17 @@ _MANIFESTS, _DOCKERFILE, _VERSIONS = "tondo.yaml", "Dockerfile", "constraints.tx
 
 @dataclass(frozen=True, slots=True)
 class KubernetesExport:
-    """The exported files, and the local file that holds each required secret."""
+    """The paths of the generated files, and the local path of each required secret."""
 
     files: tuple[Path, ...]
     secrets: Mapping[str, str]
 
 
 def export(settings: Settings, folder: Path, image: str = "tondo") -> KubernetesExport:
-    """Writes all files to a folder. Raises SettingsError if the settings are for one node only."""
+    """Writes the manifests, Dockerfile and pip constraints to ``folder``.
+
+    Raises SettingsError if the settings only work on a single node.
+    """
     pods = build_pod_settings(settings)
     templates = Environment(
         loader=FileSystemLoader(_TEMPLATES), undefined=StrictUndefined, keep_trailing_newline=True

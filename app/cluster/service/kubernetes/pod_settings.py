@@ -21,15 +21,18 @@ from tondo.app.installation.settings import (
 HOME, SECRETS = "/var/lib/tondo", "/etc/tondo/secrets"
 """Mount paths for the shared home and the secret files."""
 WEBHOOK = "TONDO_ALERTS_WEBHOOK_URL"
-"""This address comes from the Kubernetes secret: anyone who knows it can send alerts."""
+"""The variable for the alert webhook URL, which is a credential and so is stored as a secret."""
 _EXCLUDED_GROUPS = ("home", "bench")
 
 
 @dataclass(frozen=True, slots=True)
 class PodSettings:
-    """Validated pod settings, their non-default values, and the secret files.
+    """Settings adapted for Kubernetes pods.
 
-    ``secrets`` maps setting names to local file paths.
+    Attributes:
+        settings: The complete, validated settings.
+        changed: The non-default values, by group.
+        secrets: The local path of each secret file, keyed by setting name.
     """
 
     settings: Settings
@@ -49,11 +52,11 @@ def build_pod_settings(settings: Settings) -> PodSettings:
     data["stream"]["checkpoint_dir"] = f"{LOCAL}/streams"
     secrets = dict(_secrets(data))
     for name in secrets:
-        group, leaf = name.split(".")
-        data[group][leaf] = f"{SECRETS}/{name}"
-    checked = validate_settings(data)
-    _check(checked)
-    return PodSettings(checked, _non_default_settings(data), secrets)
+        group, key = name.split(".")
+        data[group][key] = f"{SECRETS}/{name}"
+    pod_settings = validate_settings(data)
+    _check(pod_settings)
+    return PodSettings(pod_settings, _non_default_settings(data), secrets)
 
 
 def _secrets(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -79,8 +82,8 @@ def _servers(settings: Settings) -> Iterator[tuple[str, str]]:
     """Yields the setting name and address of each server in use."""
     online, stream = settings.online, settings.stream
     if online.store == "cassandra":
-        for point in online.cassandra_contact_points.split(","):
-            yield "online.cassandra_contact_points", point.strip()
+        for contact_point in online.cassandra_contact_points.split(","):
+            yield "online.cassandra_contact_points", contact_point.strip()
     else:
         yield "online.redis_url", online.redis_url
     for server in stream.kafka_servers.split(",") if stream.log == "kafka" else ():
@@ -97,12 +100,12 @@ def _host(address: str) -> str:
 
 
 def _non_default_settings(data: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """The settings that differ from the defaults, by group."""
+    """Returns the settings that differ from the defaults, keyed by group."""
     defaults = load_settings(environ={}).model_dump(mode="json")
-    changed = {
+    overrides = {
         group: {leaf: value for leaf, value in values.items() if value != defaults[group][leaf]}
         for group, values in data.items()
         if group not in _EXCLUDED_GROUPS
     }
-    changed["alerts"].pop("webhook_url", None)
-    return {group: values for group, values in changed.items() if values}
+    overrides["alerts"].pop("webhook_url", None)
+    return {group: values for group, values in overrides.items() if values}

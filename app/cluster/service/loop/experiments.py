@@ -44,7 +44,7 @@ from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.training.gallery import Gallery
 
 Judge = Callable[[StoredResource, Candidate], ValidationVerdict]
-"""Decides whether a deployment may serve a version."""
+"""A callback that validates a model version for a deployment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,16 +106,16 @@ class Experiments:
         any_running = experiments and experiments[0].course.phase == RUNNING
         replicas = (self.world.replicas() if any_running else None) or ()
         for experiment in experiments:
-            before, course = (
+            old_status, state = (
                 experiment.stored.status,
                 self._advance(experiment, running, replicas, now),
             )
-            if course != stored_experiment_state(before):
-                status = to_experiment_status(course, before, now)
-                self.catalog.set_status("Experiment", experiment.name, status, expect=before)
+            if state != stored_experiment_state(old_status):
+                status = to_experiment_status(state, old_status, now)
+                self.catalog.set_status("Experiment", experiment.name, status, expect=old_status)
                 changed = True
-            if course.phase == RUNNING:
-                running.append(replace(experiment, course=course))
+            if state.phase == RUNNING:
+                running.append(replace(experiment, course=state))
         return changed
 
     def _advance(
@@ -125,70 +125,70 @@ class Experiments:
         replicas: Sequence[Replica],
         now: int,
     ) -> ExperimentState:
-        spec, course = experiment.spec, experiment.course
-        if course.phase == STOPPED:
-            return course
+        spec, state = experiment.spec, experiment.course
+        if state.phase == STOPPED:
+            return state
         if spec.stop is not None and now >= spec.stop:
-            return mark_stopped(course, "its end time has passed", now)
+            return mark_stopped(state, "its end time has passed", now)
         try:
-            deployed = self._find_deployment(spec.model)
-            if course.phase == RUNNING:
+            deployment = self._find_deployment(spec.model)
+            if state.phase == RUNNING:
                 evidence = _evidence(experiment, replicas)
-                reason = _superseded_reason(spec, course, deployed) or guardrail_violation(
+                reason = _superseded_reason(spec, state, deployment) or guardrail_violation(
                     experiment.name, spec, evidence
                 )
                 if reason:
-                    return mark_stopped(course, reason, now)
-                return replace(course, message=_message(spec, course, deployed))
+                    return mark_stopped(state, reason, now)
+                return replace(state, message=_message(spec, state, deployment))
             offset = _allocate_offset(experiment, running, now)
-            versions = tuple(self._version(arm, deployed) for arm in spec.arms)
+            versions = tuple(self._version(arm, deployment) for arm in spec.arms)
         except TondoError as error:
-            return replace(course, phase=WAITING, message=error.what, hint=error.hint)
-        if versions == course.versions and (course.phase == REFUSED or now - course.ended < MINUTE):
-            return course
+            return replace(state, phase=WAITING, message=error.what, hint=error.hint)
+        if versions == state.versions and (state.phase == REFUSED or now - state.ended < MINUTE):
+            return state
         return self._try_start(
-            replace(course, versions=versions, place=offset), spec, deployed, now
+            replace(state, versions=versions, place=offset), spec, deployment, now
         )
 
     def _try_start(
-        self, course: ExperimentState, spec: ExperimentSpec, deployed: _ActiveDeployment, now: int
+        self, state: ExperimentState, spec: ExperimentSpec, deployment: _ActiveDeployment, now: int
     ) -> ExperimentState:
         """Marks the experiment as running unless one of its versions fails validation."""
-        for arm, version in zip(spec.arms, course.versions, strict=True):
-            if version == deployed.serving:
+        for arm, version in zip(spec.arms, state.versions, strict=True):
+            if version == deployment.serving:
                 continue
-            verdict = self.judge(deployed.stored, version)
+            verdict = self.judge(deployment.stored, version)
             if verdict.refused:
                 phase = WAITING if verdict.again else REFUSED
                 reason = f"version {version.version} of {arm.name} was refused: {verdict.refused}"
-                return replace(course, phase=phase, ended=now, message=reason, hint=verdict.hint)
-        running = replace(course, phase=RUNNING, began=now, ended=0, hint="", adapted=())
-        return replace(running, message=_message(spec, running, deployed))
+                return replace(state, phase=phase, ended=now, message=reason, hint=verdict.hint)
+        running = replace(state, phase=RUNNING, began=now, ended=0, hint="", adapted=())
+        return replace(running, message=_message(spec, running, deployment))
 
     def _find_deployment(self, model: str) -> _ActiveDeployment:
-        """The deployment of a model. Raises Conflict if it serves nothing yet."""
+        """Returns a model's deployment. Raises Conflict if it is not serving a version yet."""
         stored, spec = deployment_of(model, self.catalog.list("Deployment"))
         progress = progress_of(stored.status)
         if progress.serving is None:
-            what = f"{stored.resource.address} does not serve a version yet"
-            raise Conflict(what, f"See why: tondo why {stored.resource.address}")
+            what = f"{stored.resource.address} is not serving a version yet"
+            raise Conflict(what, f"For details, run: tondo why {stored.resource.address}")
         return _ActiveDeployment(stored, spec, progress, progress.serving)
 
-    def _version(self, arm: ArmSpec, deployed: _ActiveDeployment) -> Candidate:
+    def _version(self, arm: ArmSpec, deployment: _ActiveDeployment) -> Candidate:
         """Resolves an arm's model version.
 
         Raises NotFound if it does not exist, and Conflict if the deployment is switching versions.
         """
         if arm.version is None:
-            target, verdict = deployed.progress.target, deployed.progress.verdict
+            target, verdict = deployment.progress.target, deployment.progress.verdict
             is_refused = verdict is not None and bool(verdict.refused)
-            if target not in (None, deployed.serving) and not is_refused:
-                address = deployed.stored.resource.address
+            if target not in (None, deployment.serving) and not is_refused:
+                address = deployment.stored.resource.address
                 hint = f"Check its progress: tondo why {address}"
-                raise Conflict(f"{address} is changing its version", hint)
-            return deployed.serving
-        version = self.gallery.get(deployed.spec.family, reference_of(arm.version))
-        return Candidate(version.version, version.package(deployed.spec.part))
+                raise Conflict(f"{address} is switching versions", hint)
+            return deployment.serving
+        version = self.gallery.get(deployment.spec.family, reference_of(arm.version))
+        return Candidate(version.version, version.package(deployment.spec.part))
 
 
 def _parse_experiment(stored: StoredResource) -> _StoredExperiment:
@@ -197,13 +197,15 @@ def _parse_experiment(stored: StoredResource) -> _StoredExperiment:
 
 
 def _superseded_reason(
-    spec: ExperimentSpec, course: ExperimentState, deployed: _ActiveDeployment
+    spec: ExperimentSpec, state: ExperimentState, deployment: _ActiveDeployment
 ) -> str:
     """Returns a reason to stop if the deployment has moved to another version, else ""."""
-    for arm, version in zip(spec.arms, course.versions, strict=True):
-        if arm.version is None and version != deployed.serving and not spec.shadow:
-            address = deployed.stored.resource.address
-            return f"{address} serves version {deployed.serving.version} now, not {version.version}"
+    for arm, version in zip(spec.arms, state.versions, strict=True):
+        if arm.version is None and version != deployment.serving and not spec.shadow:
+            address = deployment.stored.resource.address
+            return (
+                f"{address} serves version {deployment.serving.version} now, not {version.version}"
+            )
     return ""
 
 
@@ -222,28 +224,28 @@ def _allocate_offset(
     """Returns the experiment's offset in its layer. Raises Conflict if it cannot start yet."""
     spec = experiment.spec
     if spec.start is not None and now < spec.start:
-        raise Conflict(f"it starts at {format_time(spec.start)}")
+        raise Conflict(f"scheduled to start at {format_time(spec.start)}")
     for other in running:
         if other.spec.model == spec.model:
             hint = "Wait for the running experiment to stop, or add these arms to it."
             raise Conflict(f"Experiment/{other.name} is running on {spec.model}", hint)
-    others = [other for other in running if other.layer == experiment.layer]
-    ranges = [(o.course.place, o.course.place + share_of(o.spec)) for o in others]
-    offset = find_free_offset(share_of(spec), ranges)
+    same_layer = [other for other in running if other.layer == experiment.layer]
+    used_ranges = [(o.course.place, o.course.place + share_of(o.spec)) for o in same_layer]
+    offset = find_free_offset(share_of(spec), used_ranges)
     if offset is None:
-        names = ", ".join(other.name for other in others)
+        names = ", ".join(other.name for other in same_layer)
         hint = "Wait for one of those experiments to stop, or reduce the arms' shares."
         raise Conflict(f"layer {experiment.layer} has too little traffic left after {names}", hint)
     return offset
 
 
-def _message(spec: ExperimentSpec, course: ExperimentState, deployed: _ActiveDeployment) -> str:
+def _message(spec: ExperimentSpec, state: ExperimentState, deployment: _ActiveDeployment) -> str:
     """Returns the status message for a running experiment."""
-    if deployed.progress.stage >= 0:
-        return f"paused while {deployed.stored.resource.address} rolls out another version"
+    if deployment.progress.stage >= 0:
+        return f"paused while {deployment.stored.resource.address} rolls out another version"
     if spec.shadow:
-        return f"version {course.versions[1].version} is scoring requests in shadow mode"
-    arms = zip(spec.arms, course.versions, course.shares(spec)[-1][1], strict=True)
+        return f"version {state.versions[1].version} is scoring requests in shadow mode"
+    arms = zip(spec.arms, state.versions, state.shares(spec)[-1][1], strict=True)
     return ", ".join(
         f"{a.name}: version {v.version} for {share:.3g} of all units" for a, v, share in arms
     )

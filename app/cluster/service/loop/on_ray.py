@@ -95,7 +95,7 @@ T = TypeVar("T")
 
 
 def build_plane(home: str) -> ControlPlane:
-    """The control plane of the installation at ``home``; called in the control actor's process."""
+    """Builds the control plane for the installation at ``home``. Runs in the control actor."""
     platform = open_primary_platform(home)
     settings = platform.settings.control
     catalog = platform.catalog_writer("the control actor")
@@ -105,10 +105,10 @@ def build_plane(home: str) -> ControlPlane:
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
     if tables is not None:
         run_periodically(tables.update, _PUBLISH_S, "cannot publish tables")
-    levels = SloLedger(platform.home.levels)
+    ledger = SloLedger(platform.home.levels)
     if counts_at_proxy():  # in a thread, because the loop is slow while replicas are missing
-        run_periodically(ProxySync(platform, levels).follow, _PROXY_POLL_S, "cannot count requests")
-    chores = _chores(platform, catalog, gallery, Outages(platform, tables), levels)
+        run_periodically(ProxySync(platform, ledger).follow, _PROXY_POLL_S, "cannot count requests")
+    chores = _chores(platform, catalog, gallery, Outages(platform, tables), ledger)
     return ControlPlane(
         catalog,
         gallery,
@@ -137,7 +137,7 @@ def build_plane(home: str) -> ControlPlane:
 
 
 def _chores(
-    platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, levels: SloLedger
+    platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, ledger: SloLedger
 ) -> Chores:
     clock = platform.clock
     maintenance_interval, alerting = (
@@ -176,7 +176,7 @@ def _chores(
             ),
             "ReadOutcomes": (
                 _CHORE_INTERVAL,
-                partial(read_outcomes, platform.clock, platform.settings, levels),
+                partial(read_outcomes, platform.clock, platform.settings, ledger),
             ),
             "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
             "RemoveOldWork": (HOUR, OperationStore(platform.home.work).remove_expired),
@@ -194,30 +194,35 @@ def _needs_snapshot(platform: Platform) -> bool:
 
 
 def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
-    """Starts the job that checks monitors, unless one is running; returns whether it did."""
+    """Submits a job to check the given monitors. Returns False if one is already running."""
     first, *others = monitors
-    also = [f"--also={name}" for name in others]
-    return RayJobs(platform).start("monitor", first, ["monitor", "check", first, "--act", *also])
+    extra_flags = [f"--also={name}" for name in others]
+    return RayJobs(platform).start(
+        "monitor", first, ["monitor", "check", first, "--act", *extra_flags]
+    )
 
 
 def check_served(platform: Platform, service: str) -> bool:
-    """Starts the served-features check unless one is running; returns whether it started."""
+    """Submits a job to check a service's served features. Returns False if one is running."""
     return RayJobs(platform).start("check", service, ["features", "check", service])
 
 
 @dataclass(frozen=True, slots=True)
 class RayJobs:
-    """Implements Jobs with Ray jobs of low priority."""
+    """Runs background jobs as low-priority Ray jobs."""
 
     platform: Platform
 
     def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
-        """Starts a job, unless one of its kind is running; returns whether it did."""
+        """Submits a job and returns True.
+
+        Returns False if the platform is down or a job of the same kind is already running.
+        """
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
-        assert kind in CHORES, "teams could take this id"
+        assert kind in CHORES, "job kind must be reserved in CHORES"
         if cluster is None:
             return False
-        # A team may give its own job such an id.
+        # Ignore team jobs, whose ids may have the same prefix.
         if any(job.startswith(f"{kind}-") and not team for job, team in open_jobs(cluster).items()):
             return False
         delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
@@ -232,12 +237,12 @@ class RayJobs:
 
 @dataclass(frozen=True, slots=True)
 class RayMaterializations:
-    """Implements Materializations: one job at a time."""
+    """Runs scheduled materializations as Ray jobs, one at a time."""
 
     jobs: RayJobs
 
     def start(self, view: str) -> bool:
-        """Starts the job for a view, unless another one is running; returns whether it did."""
+        """Submits a view's materialization job. Returns False if another one is running."""
         return self.jobs.start("materialize", view, ["features", "materialize", view])
 
     def outcome(self, view: str) -> Outcome | None:
@@ -245,26 +250,27 @@ class RayMaterializations:
         return self.jobs.outcome("materialize", view)
 
 
-def read_outcomes(clock: Clock, settings: Settings, levels: SloLedger) -> None:
+def read_outcomes(clock: Clock, settings: Settings, ledger: SloLedger) -> None:
     """Records the replicas' request counts. If a poll fails, the next one catches up."""
-    add_replica_counts(clock, settings, levels, counts_at_proxy())
+    add_replica_counts(clock, settings, ledger, counts_at_proxy())
 
 
 def add_replica_counts(
-    clock: Clock, settings: Settings, levels: SloLedger, has_front_door: bool
+    clock: Clock, settings: Settings, ledger: SloLedger, has_proxy: bool
 ) -> bool:
-    """Adds the replicas' counts to the SLO ledger; returns whether they responded.
+    """Adds the replicas' request counts to the SLO ledger.
 
-    When HAProxy counts requests, only the outcomes that it cannot see are added.
+    If HAProxy also counts requests, only outcomes that are invisible to it are added. Returns False
+    if the replicas did not respond.
     """
-    places = settings.serving.places
-    reports = _try_serve_call(predictors.outcomes, places, _STATUS_SECONDS, has_front_door)
+    pools = settings.serving.places
+    reports = _try_serve_call(predictors.outcomes, pools, _STATUS_SECONDS, has_proxy)
     if reports is None:
         return False
-    if has_front_door:
-        levels.add({report.id: report.counts for report in reports}, clock.now())
+    if has_proxy:
+        ledger.add({report.id: report.counts for report in reports}, clock.now())
     else:
-        levels.observe(reports, clock.now())
+        ledger.observe(reports, clock.now())
     return True
 
 
@@ -278,13 +284,13 @@ def _try_serve_call(function: Callable[..., T], *arguments: Any) -> T | None:
 
 
 def budget_is_spent(home: Home, clock: Clock, model: str, availability: float) -> bool:
-    """Whether a model has used up its error budget."""
-    month = SloLedger(home.levels).of(model, clock.now() - WINDOW)
-    return is_spent(month, availability)
+    """Returns whether a model's error budget is exhausted."""
+    monthly_counts = SloLedger(home.levels).of(model, clock.now() - WINDOW)
+    return is_spent(monthly_counts, availability)
 
 
 class RayClusterRuntime:
-    """The cluster runtime for the Ray cluster that this process belongs to."""
+    """Implements ``ClusterRuntime`` on the current Ray cluster."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -294,18 +300,18 @@ class RayClusterRuntime:
         run_periodically(self._publish_home)
 
     def replicas(self) -> Sequence[Replica] | None:
-        """The models that every replica serves; None if Serve is not responding."""
+        """Returns each replica's model statuses, or None if Serve is not responding."""
         replicas: Any = (
             _try_serve_call(predictors.replica_statuses, self._places, _STATUS_SECONDS) or ()
         )
         fields = ("serving", "digest", "ready", "reason", "evidence", "generation")
 
-        def slot(model: Mapping[str, Any]) -> ReplicaModelReport:
+        def to_report(model: Mapping[str, Any]) -> ReplicaModelReport:
             # During an upgrade, replicas of the previous release do not report the last field.
             values = [*(model[name] for name in fields), model.get("transient", False)]
             return ReplicaModelReport(*[*values, model.get("loaded", True)])
 
-        return [{model["name"]: slot(model) for model in each} for each in replicas] or None
+        return [{model["name"]: to_report(model) for model in each} for each in replicas] or None
 
     def push(self, state: DesiredState) -> None:
         """Sends the desired models to every replica."""
@@ -319,11 +325,11 @@ class RayClusterRuntime:
             ) from error
 
     def actors(self) -> frozenset[str]:
-        """The platform's named actors that the loop starts and stops."""
+        """Returns the names of the running actors that the control loop manages."""
         return frozenset(name for name in actor_names(ray) if _is_managed_actor(name))
 
     def crowded(self) -> frozenset[str]:
-        """Actors that belong on another node."""
+        """Returns the names of the actors that should move to another node."""
         return self._workers.crowded(self.actors())
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
@@ -351,7 +357,7 @@ class RayClusterRuntime:
             self._workers.start(name)
 
     def stop(self, name: str) -> None:
-        """Stops a named actor for good; a stream worker hands its partition over first."""
+        """Stops a named actor permanently. Stream workers hand off their partition first."""
         if name.startswith(f"{STREAM}:"):
             self._workers.stop(name)
         else:
@@ -369,7 +375,7 @@ class RayDedicatedReplicas:
         return None if haproxy_binary() is None else _try_serve_call(predictors.own_replicas)
 
     def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
-        """Starts or stops a model's dedicated replicas, or routes requests to or past them."""
+        """Starts or stops a model's dedicated replicas, or switches their traffic on or off."""
         if to == Stage.NONE:
             predictors.end_own(model)
             return
@@ -407,7 +413,7 @@ def build_cache(home: str) -> OnlineReads:
 
 
 def start_serve(home: Home, settings: Settings) -> None:
-    """Starts Serve with its HAProxy, unless it is running."""
+    """Starts Ray Serve and HAProxy if they are not already running."""
     http = settings.http
     publish_saved_state(home)
     # Serve replaces an HAProxy that was too slow to start; running an application waits for it.
@@ -416,16 +422,16 @@ def start_serve(home: Home, settings: Settings) -> None:
 
 
 def deploy_serving(platform: Platform, cluster: Cluster) -> None:
-    """Runs the predictor application behind HAProxy, or updates it."""
+    """Deploys or updates the predictor application behind HAProxy."""
     start_serve(platform.home, platform.settings)
     _deploy(platform, cluster.home, platform.settings.serving.places)
 
 
 def spread_replicas(platform: Platform) -> bool:
-    """Spreads the replicas across nodes once a second node joins; returns whether it did."""
+    """Redistributes replicas after a second node joins. Returns True if it redeployed them."""
     settings = platform.settings.serving
-    is_fixed = platform.settings.min_replicas == settings.replica_limit > 1
-    if not is_fixed or len(working_nodes()) < 2 or predictors.are_spread(settings.places):
+    is_fixed_size = platform.settings.min_replicas == settings.replica_limit > 1
+    if not is_fixed_size or len(working_nodes()) < 2 or predictors.are_spread(settings.places):
         return False
     _deploy(platform, str(platform.home.root), settings.places, wait=False)
     return True
@@ -434,7 +440,7 @@ def spread_replicas(platform: Platform) -> bool:
 def _deploy(
     platform: Platform,
     home: str,
-    places: Iterable[Whose],
+    pools: Iterable[Whose],
     *,
     receives_traffic: bool = True,
     wait: bool = True,
@@ -444,7 +450,7 @@ def _deploy(
     try:
         predictors.deploy(
             partial(build_replica, home),
-            places,
+            pools,
             are_asked=receives_traffic,
             replicas=_min_replicas(platform.home, platform.settings),
             max_replicas=settings.replica_limit,
@@ -464,77 +470,78 @@ def _deploy(
 
 
 def _min_replicas(home: Home, settings: Settings) -> int:
-    """Returns the minimum replica count, raised up front if a high-tier model is deployed."""
-    with suppress(DamagedData):  # the replicas report it
+    """Returns the minimum replica count, including redundancy if a high-tier model is deployed."""
+    with suppress(DamagedData):  # reported by the replicas
         state = load_state(home.serving_state)
         if state is not None and state.has_important_model:
             return settings.serving.redundant_replicas
     return settings.min_replicas
 
 
-def serving_is_up(places: Iterable[int]) -> bool:
+def serving_is_up(pools: Iterable[int]) -> bool:
     """Returns whether all predictor applications are running."""
-    status, names = _try_serve_call(serve.status), [predictors.app_name(place) for place in places]
+    status, names = _try_serve_call(serve.status), [predictors.app_name(place) for place in pools]
     applications = {} if status is None else status.applications
     return all(n in applications and applications[n].status == "RUNNING" for n in names)
 
 
-def flush_and_stop(connected: Any, places: Iterable[int], *, remove: bool) -> bool:
-    """Flushes memory to disk; ``remove`` also stops our actors, if the cluster keeps running.
+def flush_and_stop(ray_client: Any, pools: Iterable[int], *, remove: bool) -> bool:
+    """Flushes buffered data to disk and stops the control loop.
 
-    Returns whether the replicas have written their prediction logs. The other steps lose nothing
-    if they fail, since their work is picked up from the disk at the next start.
+    With ``remove``, also removes Tondo's actors and applications from the cluster. Returns whether
+    the replicas flushed their prediction logs. Other failures are ignored, because those steps
+    recover from disk on the next start.
     """
-    is_flushed = _try_serve_call(predictors.flush_predictions, places, _FLUSH_SECONDS) is not None
-    for name in prediction_writers(connected):
+    is_flushed = _try_serve_call(predictors.flush_predictions, pools, _FLUSH_SECONDS) is not None
+    for name in prediction_writers(ray_client):
         with suppress(Exception):
-            writer = connected.get_actor(name, namespace=NAMESPACE)
-            connected.get(writer.commit.remote(), timeout=10.0)
+            writer = ray_client.get_actor(name, namespace=NAMESPACE)
+            ray_client.get(writer.commit.remote(), timeout=10.0)
     with suppress(Exception):
-        control = connected.get_actor(CONTROL, namespace=NAMESPACE)
-        connected.get(control.stop.remote(), timeout=10.0)
+        control = ray_client.get_actor(CONTROL, namespace=NAMESPACE)
+        ray_client.get(control.stop.remote(), timeout=10.0)
     with suppress(Exception):
-        hand_over([name for name in actor_names(connected) if name.startswith(f"{STREAM}:")])
+        hand_over([name for name in actor_names(ray_client) if name.startswith(f"{STREAM}:")])
     if remove:
-        _remove(connected)
+        _remove(ray_client)
         with suppress(Exception):
             withdraw_cluster()
     return is_flushed
 
 
-def prepare_restart(connected: Any, platform: Platform) -> None:
+def prepare_restart(ray_client: Any, platform: Platform) -> None:
     """Stops the platform's actors and dedicated replicas so that they are recreated.
 
     The shared replicas serve requests in the meantime.
     """
-    flush_and_stop(connected, platform.settings.serving.places, remove=False)
-    _kill_actors(connected)
+    flush_and_stop(ray_client, platform.settings.serving.places, remove=False)
+    _kill_actors(ray_client)
     replicas = RayDedicatedReplicas(platform)
     for model in replicas.there() or ():
         replicas.move(model, Stage.THERE)
         replicas.move(model, Stage.NONE)
 
 
-def _remove(connected: Any) -> None:
+def _remove(ray_client: Any) -> None:
     from tondo.genai_gateway import on_ray as gateway
 
     with suppress(Exception):
         for name in filter(predictors.is_ours, serve.status().applications):
             with suppress(Exception):
-                # Streams of language models may take an hour.
+                # Do not wait for LLM streams, which can last an hour.
                 gateway.undeploy() if name == gateway.APP else serve.delete(name)
-    _kill_actors(connected)
+    _kill_actors(ray_client)
 
 
-def _kill_actors(connected: Any) -> None:
-    for name in actor_names(connected):
+def _kill_actors(ray_client: Any) -> None:
+    for name in actor_names(ray_client):
         if name == CONTROL or _is_managed_actor(name):
-            _kill_actor(connected, name)
+            _kill_actor(ray_client, name)
 
 
-def _kill_actor(connected: Any, name: str) -> None:
+def _kill_actor(ray_client: Any, name: str) -> None:
     with suppress(ValueError):  # already stopped
-        connected.kill(connected.get_actor(name, namespace=NAMESPACE), no_restart=True)
+        ray_client.kill(ray_client.get_actor(name, namespace=NAMESPACE), no_restart=True)
 
 
 def _is_managed_actor(name: str) -> bool:

@@ -1,4 +1,4 @@
-"""The control plane: observes the cluster, decides what to do, and does it."""
+"""The control plane, which reconciles the cluster with the catalog."""
 
 from __future__ import annotations
 
@@ -75,9 +75,9 @@ _log = logging.getLogger("tondo.control")
 
 Services = tuple[dict[str, Any], ...]
 Chores = Callable[[], Mapping[str, int]]
-"""Runs periodic tasks other than reconciliation; returns a count per task."""
+"""A callback that runs the periodic background tasks and returns a count for each."""
 Gate = Callable[[str, int], ValidationVerdict]
-"""Decides whether to allow new versions, given a service and its check's maximum age (µs)."""
+"""The consistency gate. Takes a feature service and the maximum age of its last check in µs."""
 BudgetCheck = Callable[[str, float], bool]
 """Checks whether a model's error budget is exhausted, given its availability SLO."""
 FillSchemas = Callable[[Library], Library]
@@ -120,11 +120,11 @@ class ControlPlane:
         self._definitions_cache: tuple[object, Library, Services] | None = None
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
-        """Runs a command of the control service and returns its result."""
+        """Runs a control service command and returns its result."""
         return self._service.ask(command, arguments)
 
     def close(self) -> None:
-        """Releases the catalog and model registry for the next writer."""
+        """Closes the catalog and model registry, releasing their writer locks."""
         self.catalog.close()
         if isinstance(self.gallery, SqliteGallery):
             self.gallery.close()
@@ -200,17 +200,19 @@ class ControlPlane:
     def _observe(
         self, stored: Sequence[StoredResource], deployments: Sequence[Deployment]
     ) -> Observed:
-        last = load_state(self.state_file) or DesiredState(generation=0)
-        splits = {split.model: split for split in last.splits}
+        previous = load_state(self.state_file) or DesiredState(generation=0)
+        splits = {split.model: split for split in previous.splits}
         return Observed(
             progress={s.resource.name: progress_of(s.status) for s in stored},
             targets={each.name: self._target(each) for each in deployments},
             pushed=tuple(
                 Served(m.name, m.version, m.digest, m.tier, m.arm, splits.get(m.name))
-                for m in last.models
+                for m in previous.models
             ),
-            pushed_services=services_digest(last.services, last.policies, last.projects),
-            generation=last.generation,
+            pushed_services=services_digest(
+                previous.services, previous.policies, previous.projects
+            ),
+            generation=previous.generation,
             replicas=self.world.replicas(),
             actors=self.world.actors(),
             crowded=self.world.crowded(),
@@ -226,7 +228,7 @@ class ControlPlane:
         return Candidate(version.version, version.package(deployment.part))
 
     def _definitions(self) -> tuple[Library, Services]:
-        """The library and the plans of its services, rebuilt only when the catalog changes."""
+        """Returns the feature library and service plans, cached until the catalog changes."""
         stored = self.catalog.list(*DEFINITIONS)
         key = tuple((s.resource.address, s.version) for s in stored)
         is_cached = self._definitions_cache is not None and self._definitions_cache[0] == key
@@ -254,12 +256,12 @@ class ControlPlane:
             self.own.move(action.model, action.to, action.needs)
 
     def _save_progress(self, action: Remember) -> None:
-        before = self.catalog.get("Deployment", action.deployment).status
-        if progress_of(before) != action.before:
+        old_status = self.catalog.get("Deployment", action.deployment).status
+        if progress_of(old_status) != action.before:
             return  # changed concurrently by a user; the next round picks that up
-        status = status_of(action.progress, self.clock.now(), before)
-        self.catalog.set_status("Deployment", action.deployment, status, expect=before)
-        if before.phase != status.phase:
+        status = status_of(action.progress, self.clock.now(), old_status)
+        self.catalog.set_status("Deployment", action.deployment, status, expect=old_status)
+        if old_status.phase != status.phase:
             fields = {"deployment": action.deployment, "phase": status.phase}
             _log.info("%s", action.progress.message, extra=fields)
 
@@ -272,7 +274,7 @@ class ControlPlane:
             self._save_progress(Remember(name, replace(progress, verdict=verdict), progress))
 
     def _verdict(self, stored: StoredResource, candidate: Candidate) -> ValidationVerdict:
-        """Whether a deployment may serve a version."""
+        """Runs the gates and package validation for a deployment's candidate version."""
         spec = DeploymentSpec.model_validate(stored.resource.spec)
         verdict = self._check_training_gates(spec, candidate)
         if not verdict.refused:
@@ -300,16 +302,19 @@ class ControlPlane:
             return ValidationVerdict(
                 "its training run has not finished evaluating its gates", again=True
             )
-        why = gate_block_reason(self.catalog, self.gallery, version)
-        if not why:
+        reason = gate_block_reason(self.catalog, self.gallery, version)
+        if not reason:
             return ValidationVerdict()
         hint = f"To allow it: tondo models promote {version.name} --force --reason accepted"
-        return ValidationVerdict(f"its gates held it: {why}", hint)
+        return ValidationVerdict(f"its gates held it: {reason}", hint)
 
     def _check_consistency(
         self, spec: DeploymentSpec, serving: Candidate | None
     ) -> ValidationVerdict:
-        """Runs the consistency gate on the serving version's services; a first version passes."""
+        """Runs the consistency gate on the feature services used by the current version.
+
+        The gate is skipped if the deployment is not serving a version yet.
+        """
         max_age = spec.checked_within
         if max_age is None or serving is None:
             return ValidationVerdict()
@@ -319,23 +324,27 @@ class ControlPlane:
         return next((verdict for verdict in verdicts if verdict.refused), ValidationVerdict())
 
     def _push(self, action: Push) -> None:
-        last = load_state(self.state_file) or DesiredState(generation=0)
+        previous = load_state(self.state_file) or DesiredState(generation=0)
         _, services = self._definitions()
         # Replicas find a package at its path, or fetch it by its digest.
         by_digest = {
             model.digest: model
-            for model in last.models
+            for model in previous.models
             if (not model.path if self.fetched else model.path and Path(model.path).exists())
         }
         models = tuple(
             self._model(served, by_digest.get(served.digest)) for served in action.models
         )
         splits = tuple(served.split for served in action.models if served.split is not None)
-        digest = services_digest(last.services, last.policies, last.projects)
-        is_unchanged = (last.models, last.splits, digest) == (models, splits, action.services)
-        generation, policies = last.generation + 1, self._policies(action.models)
-        new = DesiredState(models, services, generation, policies, splits, self._projects())
-        state = last if is_unchanged else new
+        digest = services_digest(previous.services, previous.policies, previous.projects)
+        is_unchanged = (previous.models, previous.splits, digest) == (
+            models,
+            splits,
+            action.services,
+        )
+        generation, policies = previous.generation + 1, self._policies(action.models)
+        new_state = DesiredState(models, services, generation, policies, splits, self._projects())
+        state = previous if is_unchanged else new_state
         # Saved before the push, so that a replica that starts now reads the new state.
         save_state(self.state_file, state)
         try:
@@ -347,21 +356,21 @@ class ControlPlane:
         """Returns a package's memory use in bytes, or 0 if the replicas must estimate it."""
         root_digest = digest.partition("/")[0]
         versions = self.gallery.search(having("digest", root_digest))
-        measured = max((int(v.profile.get("resident_bytes", 0)) for v in versions), default=0)
-        if measured or not self.fetched:
-            return measured
+        resident_bytes = max((int(v.profile.get("resident_bytes", 0)) for v in versions), default=0)
+        if resident_bytes or not self.fetched:
+            return resident_bytes
         return estimated_bytes(self.artifacts.size(root_digest))
 
     def _projects(self) -> Mapping[str, str]:
         return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
 
-    def _policies(self, served: Iterable[Served]) -> tuple[ServingPolicy, ...]:
+    def _policies(self, models: Iterable[Served]) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")
         stored = [each for kind in kinds for each in self.catalog.list(kind)]
         resources = [each.resource for each in stored]
-        stalled = served_models(each.resource for each in stored if _is_stalled(each))
-        waiting = stalled.keys() - {each.model for each in served}
-        return (*policies_of(resources, waiting), *chain_policies(resources))
+        stalled_models = served_models(each.resource for each in stored if _is_stalled(each))
+        pending_models = stalled_models.keys() - {each.model for each in models}
+        return (*policies_of(resources, pending_models), *chain_policies(resources))
 
     def _model(self, served: Served, previous: DesiredModel | None) -> DesiredModel:
         """Builds the model entry to push, reusing the path and size from ``previous``."""
@@ -384,7 +393,7 @@ def services_digest(
     policies: Iterable[ServingPolicy] = (),
     projects: Mapping[str, str] | None = None,
 ) -> str:
-    """A digest of the feature services, the serving policies and the projects of served names."""
+    """Returns a digest of the feature services, serving policies and project assignments."""
     content = [list(services), [asdict(policy) for policy in policies], dict(projects or {})]
     return hashlib.sha256(canonical(content)).hexdigest()[:16]
 
@@ -399,7 +408,7 @@ def _is_stalled(stored: StoredResource) -> bool:
 
 
 def _deployment(
-    stored: StoredResource, projects: Mapping[str, ProjectSpec], spent: BudgetCheck
+    stored: StoredResource, projects: Mapping[str, ProjectSpec], is_budget_spent: BudgetCheck
 ) -> Deployment:
     spec = DeploymentSpec.model_validate(stored.resource.spec)
     project = projects[stored.resource.project]
@@ -417,19 +426,21 @@ def _deployment(
         replicas=spec.replicas,
         needs=Needs(spec.gpus, spec.gpu_type, spec.memory_gb),
         late_us=int(project.slo.p99_ms * MILLISECOND),
-        frozen=may_freeze and spent(spec.served_as, project.slo.availability),
+        frozen=may_freeze and is_budget_spent(spec.served_as, project.slo.availability),
     )
 
 
-def desired_actors(library: Library, caches: int, apart: Collection[str] = ()) -> frozenset[str]:
+def desired_actors(
+    library: Library, caches: int, remote_nodes: Collection[str] = ()
+) -> frozenset[str]:
     """Returns the names of the prediction log, cache and stream actors that should run.
 
-    Each node in ``apart`` (those without the shared home) gets its own prediction writer.
+    Each node in ``remote_nodes`` (those without the shared home) gets its own prediction writer.
     """
     names = [name for source in library.sources() for name in stream_actors(source)]
     names += [EVENTS] if names else []
-    logs = [PREDICTIONS, *(f"{PREDICTIONS}:{node}" for node in apart)]
-    return frozenset([*logs, *names, *cache_actors(caches)])
+    log_writers = [PREDICTIONS, *(f"{PREDICTIONS}:{node}" for node in remote_nodes)]
+    return frozenset([*log_writers, *names, *cache_actors(caches)])
 
 
 def _plans(library: Library) -> list[dict[str, Any]]:
@@ -439,5 +450,5 @@ def _plans(library: Library) -> list[dict[str, Any]]:
         try:
             plans.append(to_data(resolve(library, service)))
         except TondoError as error:
-            _log.info("service %s cannot be planned yet: %s", service.name, error.what)
+            _log.info("service %s cannot be resolved yet: %s", service.name, error.what)
     return plans

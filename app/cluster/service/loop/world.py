@@ -1,4 +1,4 @@
-"""The control loop's ports to the cluster: replicas and actors, which may fail at any time."""
+"""Interfaces through which the control loop manages replicas and actors, with in-memory fakes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, Needs, Own
 from tondo.serving.models.desired import DesiredState
 
 Validator = Callable[[str, Candidate], ValidationVerdict]
-"""Checks a candidate of a family before it is served."""
+"""A callback that validates a model family's candidate version before it is served."""
 
 
 class ClusterRuntime(Protocol):
@@ -35,11 +35,11 @@ class ClusterRuntime(Protocol):
         ...
 
     def actors(self) -> frozenset[str]:
-        """The names of the platform's live actors, except the control actor."""
+        """Returns the names of the platform's running actors, excluding the control actor."""
         ...
 
     def crowded(self) -> frozenset[str]:
-        """Running actors that should be restarted on another node."""
+        """Returns the names of the actors that should be restarted on another node."""
         ...
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
@@ -47,11 +47,11 @@ class ClusterRuntime(Protocol):
         ...
 
     def apart(self) -> frozenset[str]:
-        """The addresses of the nodes that do not share a disk with this one."""
+        """Returns the addresses of the nodes that do not share this node's disk."""
         ...
 
     def start(self, name: str) -> None:
-        """Starts a named actor, unless it already runs."""
+        """Starts a named actor if it is not already running."""
         ...
 
     def stop(self, name: str) -> None:
@@ -63,20 +63,20 @@ class DedicatedReplicaManager(Protocol):
     """Manages replicas that are dedicated to a single model."""
 
     def there(self) -> Mapping[str, Own] | None:
-        """The models that have dedicated replicas; None while Serve is not responding."""
+        """Returns the dedicated replicas by model, or None if Serve is not responding."""
         ...
 
     def move(self, model: str, to: Stage, needs: Needs = NO_RESOURCES) -> None:
-        """Moves a model's dedicated replicas to a stage, without waiting for them."""
+        """Starts moving a model's dedicated replicas to a lifecycle stage. Does not block."""
         ...
 
     def work(self) -> LoadSample | None:
-        """The busy time of each model; None while Serve is not responding."""
+        """Returns each model's busy time, or None if Serve is not responding."""
         ...
 
 
 class MemoryDedicatedReplicas(DedicatedReplicaManager):
-    """Dedicated replicas in memory, which are ready while ``state`` is ``RUNNING``."""
+    """An in-memory fake for tests. Replicas report as ready when ``state`` is ``RUNNING``."""
 
     def __init__(self) -> None:
         self.state = "RUNNING"
@@ -102,7 +102,7 @@ class MemoryDedicatedReplicas(DedicatedReplicaManager):
 
 
 class MemoryClusterRuntime(ClusterRuntime):
-    """An in-memory cluster whose replicas load any model whose digest is not in ``unloadable``.
+    """An in-memory cluster for tests. Add a digest to ``unloadable`` to simulate a load failure.
 
     Set ``count`` to None to simulate a Serve outage. The first replica reports ``tallies`` for
     every model with a split. Actors in ``misplaced`` are reported as crowded until they restart.
@@ -144,7 +144,7 @@ class MemoryClusterRuntime(ClusterRuntime):
             replica.update(slots)
 
     def forget(self) -> None:
-        """Replaces every replica with an empty one."""
+        """Simulates a restart of all replicas by clearing their loaded models."""
         self._held = [{} for _ in self._held]
 
     def actors(self) -> frozenset[str]:
@@ -154,7 +154,7 @@ class MemoryClusterRuntime(ClusterRuntime):
         return frozenset(self.misplaced & self.running)
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
-        """Does nothing, as its actors have no definitions."""
+        """Does nothing, because the fake actors have no sources to reload."""
 
     def apart(self) -> frozenset[str]:
         return frozenset(self.others)
