@@ -1,7 +1,7 @@
 """Appends, erases and repairs events in a partition's files while holding its lock.
 
-An erased event keeps its length, so that no offset and no byte position changes. Readers with an
-index and later appends can therefore continue.
+Erasure preserves an event's length, so offsets and byte positions never change and readers' indexes
+stay valid.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ class Appender:
         self._dirty = False
 
     def append(self, rows: Sequence[PackedRow], now: int) -> int:
-        """Writes rows, makes them durable, and returns the offset after the last one.
+        """Durably appends rows and returns the next offset.
 
-        Raises Unavailable if the storage fails. The file is then unchanged.
+        Raises Unavailable on a storage failure, leaving the file unchanged.
         """
         with storage(self._path):
             self._clean()
@@ -74,7 +74,7 @@ class Appender:
         _write_all(fd, segment.encode_mark(end, segment.first_offset(self._path)), 0)
 
     def _clean(self) -> None:
-        """Removes what a failed append may have left."""
+        """Truncates any partial data left by a failed append."""
         if self._dirty:
             fd = self._file.fileno()
             _write_all(fd, segment.encode_mark(self._end, segment.first_offset(self._path)), 0)
@@ -171,9 +171,11 @@ def _end_of_whole_appends(fd: int, path: Path, mark: SegmentPosition, size: int)
     return end
 
 
-def _new_segment(folder: Path, first: int, before: int) -> Path:
-    path = segment.segment_path(folder, first)
-    mark = segment.encode_mark(SegmentPosition(first, HEAD_BYTES, before), first)
+def _new_segment(folder: Path, first_offset: int, last_appended_at: int) -> Path:
+    path = segment.segment_path(folder, first_offset)
+    mark = segment.encode_mark(
+        SegmentPosition(first_offset, HEAD_BYTES, last_appended_at), first_offset
+    )
     write_file(path, mark.ljust(HEAD_BYTES, b"\0"))
     return path
 
@@ -181,8 +183,8 @@ def _new_segment(folder: Path, first: int, before: int) -> Path:
 def _write_all(fd: int, data: bytes, position: int) -> None:
     view = memoryview(data)
     while view:
-        written = os.pwrite(fd, view, position)
-        view, position = view[written:], position + written
+        bytes_written = os.pwrite(fd, view, position)
+        view, position = view[bytes_written:], position + bytes_written
 
 
 def erase_events(folder: Path, offsets: Collection[int]) -> int:
@@ -191,11 +193,11 @@ def erase_events(folder: Path, offsets: Collection[int]) -> int:
     A crash can leave only some segments rewritten. Repeating the call finishes the job.
     """
     with lock_partition(folder) as segments:
-        for left_over in folder.glob("*.part"):
-            left_over.unlink()
-        erased = sum(_erase_from(path, offsets) for path in segments)
+        for partial_file in folder.glob("*.part"):
+            partial_file.unlink()
+        erased_count = sum(_erase_from(path, offsets) for path in segments)
         sync_folder(folder)
-        return erased
+        return erased_count
 
 
 def _erase_from(path: Path, offsets: Collection[int]) -> int:

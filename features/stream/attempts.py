@@ -1,8 +1,8 @@
 """Records the events in progress, so that a restarted processor can find the cause of a crash.
 
-An exception can be caught, but if an event kills the process, only this file shows which one it
-was. The file is not synced to disk: it must survive the process, and if the machine fails, no event
-is to blame.
+Exceptions can be caught, but when an event kills the process, this file is the only way to identify
+the event. The file is not fsynced because it only has to survive a process crash: a machine failure
+is not caused by an event.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import orjson
 from tondo.features.system.files import storage
 
 MAX_CRASHES = 3
-"""An event is skipped after crashing the process this many times in a row in isolation."""
+"""The number of consecutive crashes after which an isolated event is skipped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Attempt:
 
     @property
     def culprit(self) -> int | None:
-        """The event that has killed ``MAX_CRASHES`` processes in a row, if there is one."""
+        """The offset of the event that caused ``MAX_CRASHES`` consecutive crashes, or None."""
         return self.offset if self.is_open and self.tries >= MAX_CRASHES else None
 
     @property
@@ -100,12 +100,12 @@ class AttemptFile:
         self._write(replace(self._now, is_open=False))
 
     def clear(self, view: str = "") -> None:
-        """Clears earlier events of suspicion."""
+        """Stops treating the previous process's unfinished events as crash suspects."""
         if self._before.view == view:
             self._before = Attempt()
 
     def end(self) -> None:
-        """Records that no event is being processed and none is suspect."""
+        """Resets the file to show that no events are in progress or suspected."""
         self.clear(self._before.view)
         self._write(Attempt())
 

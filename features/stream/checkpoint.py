@@ -1,8 +1,8 @@
-"""A stream partition's checkpoint: its state and its offset, saved atomically.
+"""Atomically stores a stream partition's state and log offset.
 
-It is an LMDB environment with three tables: ``own`` has the offset and the caller's metadata,
-``spaces`` numbers the spaces, and ``cells`` has the keys of all spaces, each after its space's
-number. A space costs nothing until it has cells, so there can be any number of them.
+A checkpoint is an LMDB environment. Its key-value pairs (cells) are grouped into namespaces
+(spaces). The ``own`` table stores the offset and metadata, ``spaces`` maps space names to numeric
+prefixes, and ``cells`` stores all cells under prefixed keys. The number of spaces is unlimited.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import lmdb
 from tondo.features.errors import BadInput, Conflict, DamagedData, Unavailable
 from tondo.features.system.files import sync_folder
 
-# This is address space: the file is sparse and takes only what LMDB uses.
+# This only reserves address space. The file is sparse, so unused pages take no disk space.
 _MAP_BYTES = 1 << 38
 _OFFSET = b"offset"
 _NEXT_SPACE = b"next space"
@@ -31,16 +31,16 @@ _SHORT, _LONG = b"\0", b"\1"
 _SHORT_BYTES = 506
 
 DATA = "data.mdb"
-"""The name of the checkpoint's file in its folder."""
+"""The file name of the checkpoint's LMDB database."""
 _LOCK, _COPY, _DAMAGED = "lock.mdb", "copy", "damaged"
 
 _Change = tuple[bytes, bytes | None]
 CellPredicate = Callable[[str, bytes, bytes], bool]
-"""Whether to remove a cell, given its space, key and value."""
+"""A function of (space, key, value) that returns True if the cell should be removed."""
 
 
 class Checkpoint:
-    """The state of one stream partition in a folder; one process at a time may save to it.
+    """The persistent state of one stream partition. Only one process may write at a time.
 
     Every method raises Unavailable if the storage fails and DamagedData if the file is damaged.
     Opening a checkpoint twice in the same process raises Conflict.
@@ -101,10 +101,11 @@ class Checkpoint:
         changes: Mapping[str, Iterable[_Change]],
         meta: Mapping[str, bytes] | None = None,
     ) -> None:
-        """Saves the offset, values by space and key (None deletes) and metadata, all or nothing.
+        """Saves the offset, changes and metadata in one durable transaction.
 
-        They are durable on return. Raises Conflict if another process has saved since this one
-        opened the checkpoint or last saved, because two processors must not mix their states.
+        ``changes`` maps each space to (key, value) pairs, where a value of None deletes the key.
+        Raises Conflict if another process has saved in the meantime, because the states of two
+        processors must not be mixed.
         """
         with self._transaction(write=True) as txn:
             self._check_single_writer(txn)
@@ -116,7 +117,10 @@ class Checkpoint:
         self._last_offset = offset
 
     def drop(self, space: str) -> None:
-        """Removes a space with all its cells, if it exists. Raises Conflict as ``save`` does."""
+        """Deletes a space and its cells, if the space exists.
+
+        Raises Conflict if another process has saved in the meantime.
+        """
         with self._transaction(write=True) as txn:
             self._check_single_writer(txn)
             prefix = txn.get(space.encode(), db=self._spaces)
@@ -140,12 +144,12 @@ class Checkpoint:
                 for name, value in txn.cursor(db=table):
                     copy_txn.put(name, value, db=copy_table)
             spaces = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
-            for stored, raw in txn.cursor(db=self._cells):
-                space = spaces.get(stored[:4])
-                if space is not None and unwanted(space, *_cell(stored[4:], raw)):
+            for stored_key, raw in txn.cursor(db=self._cells):
+                space = spaces.get(stored_key[:4])
+                if space is not None and unwanted(space, *_cell(stored_key[4:], raw)):
                     omitted += 1
                 else:
-                    copy_txn.put(stored, raw, db=copy._cells, append=True)
+                    copy_txn.put(stored_key, raw, db=copy._cells, append=True)
         return omitted
 
     @contextmanager
@@ -177,7 +181,7 @@ class Checkpoint:
             raise Conflict(
                 f"another process moved the checkpoint {self._path} from "
                 f"{self._last_offset} to {offset}",
-                "Stop this process. Only the newest process may work on the partition.",
+                "Stop this process. A newer process has taken over the partition.",
             )
 
     def _prefix(self, txn: Any, space: str) -> bytes:
@@ -194,29 +198,29 @@ class Checkpoint:
 
     def _change(self, txn: Any, prefix: bytes, cells: Iterable[_Change]) -> None:
         for key, value in cells:
-            stored = prefix + _stored_key(key)
+            stored_key = prefix + _stored_key(key)
             if value is None:
-                txn.delete(stored, db=self._cells)
+                txn.delete(stored_key, db=self._cells)
             else:
-                txn.put(stored, _stored_value(key, value), db=self._cells)
+                txn.put(stored_key, _stored_value(key, value), db=self._cells)
 
     def _value(self, txn: Any, prefix: bytes, key: bytes) -> bytes | None:
-        stored = _stored_key(key)
-        raw = txn.get(prefix + stored, db=self._cells)
-        return None if raw is None else _cell(stored, raw)[1]
+        stored_key = _stored_key(key)
+        raw = txn.get(prefix + stored_key, db=self._cells)
+        return None if raw is None else _cell(stored_key, raw)[1]
 
     def _iter_cells(self, txn: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         with txn.cursor(db=self._cells) as cursor:
-            more = cursor.set_range(prefix)
-            while more and cursor.key().startswith(prefix):
+            has_more = cursor.set_range(prefix)
+            while has_more and cursor.key().startswith(prefix):
                 yield _cell(cursor.key()[4:], cursor.value())
-                more = cursor.next()
+                has_more = cursor.next()
 
     def _clear(self, txn: Any, prefix: bytes) -> None:
         with txn.cursor(db=self._cells) as cursor:
-            more = cursor.set_range(prefix)
-            while more and cursor.key().startswith(prefix):
-                more = cursor.delete() and bool(cursor.key())
+            has_more = cursor.set_range(prefix)
+            while has_more and cursor.key().startswith(prefix):
+                has_more = cursor.delete() and bool(cursor.key())
 
     @contextmanager
     def _transaction(self, write: bool = False) -> Iterator[Any]:
@@ -232,7 +236,7 @@ class Checkpoint:
             raise BadInput(f"a name in the checkpoint {self._path} is too long: {error}") from error
         except (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError) as error:
             with suppress(OSError):
-                (self._path / _DAMAGED).touch()  # so that the next process knows before it reads
+                (self._path / _DAMAGED).touch()  # makes the next process fail on open
             raise DamagedData(
                 f"the checkpoint {self._path} is damaged: {error}",
                 "Remove the checkpoint to recompute the state from the event log.",
@@ -253,9 +257,9 @@ class Checkpoint:
 
 
 def replace_checkpoint(path: Path, file: Path) -> None:
-    """Replaces the checkpoint in a folder by a copy of a file. No process may have it open.
+    """Atomically replaces the checkpoint at ``path`` with a copy of ``file``.
 
-    A crash leaves either the old or the new one. Raises OSError if the storage fails.
+    The checkpoint must be closed in all processes. Raises OSError on a storage failure.
     """
     copy = path / _COPY
     shutil.rmtree(copy, ignore_errors=True)
@@ -266,24 +270,24 @@ def replace_checkpoint(path: Path, file: Path) -> None:
 
 
 def erase_cells(path: Path, unwanted: CellPredicate, traces: Sequence[bytes] = ()) -> int:
-    """Removes cells from a checkpoint that no process has open; returns how many there were.
+    """Erases matching cells from a closed checkpoint and returns their count.
 
-    The file is rewritten if it has such cells, or if the bytes of one of ``traces`` are anywhere in
-    it, because LMDB keeps deleted bytes until they are overwritten. It is replaced by a rename, so
-    that a crash leaves either the old or the new file. Raises the same errors as Checkpoint.
+    LMDB retains deleted data until it is overwritten, so the file is rewritten if any cell matches
+    or if the file contains any byte string in ``traces``. The replacement is atomic. Raises the
+    same errors as Checkpoint.
     """
     if not (path / DATA).exists():
         return 0
-    with Checkpoint(path) as old:
-        cells = old.copy_to(path / _COPY, unwanted)
-    if cells or _contains_any(path / DATA, traces):
+    with Checkpoint(path) as checkpoint:
+        erased_count = checkpoint.copy_to(path / _COPY, unwanted)
+    if erased_count or _contains_any(path / DATA, traces):
         _install_copy(path)
     shutil.rmtree(path / _COPY, ignore_errors=True)
-    return cells
+    return erased_count
 
 
 def _install_copy(path: Path) -> None:
-    """Replaces the checkpoint by its copy, which gets a new lock file."""
+    """Moves the prepared copy over the checkpoint file and removes the stale lock file."""
     with (path / _COPY / DATA).open("rb") as file:
         os.fsync(file.fileno())
     (path / _LOCK).unlink(missing_ok=True)
@@ -318,5 +322,5 @@ def _encode_int(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 
-def _decode_int(stored: bytes | None) -> int:
-    return int.from_bytes(stored or b"", "big")
+def _decode_int(data: bytes | None) -> int:
+    return int.from_bytes(data or b"", "big")

@@ -33,7 +33,7 @@ class Tally:
     rejected_after_copy: int = 0
 
     def add(self, block: Block) -> None:
-        """Counts the next events."""
+        """Adds a block's outcomes to the counts and advances the offset."""
         for outcome, count in block.counts().items():
             self.outcomes[outcome] += count
         self.rejected_after_copy += block.rejected_after_copy
@@ -41,7 +41,7 @@ class Tally:
 
     @property
     def read(self) -> int:
-        """The number of events."""
+        """The total number of events read."""
         return sum(self.outcomes.values())
 
 
@@ -60,7 +60,7 @@ def load_tally(checkpoint: Checkpoint, first: int) -> Tally:
 def load_progress(checkpoint: Checkpoint) -> list[GenerationProgress]:
     """Loads each generation's progress from the checkpoint.
 
-    Returns an empty list if the state format has changed, so that they are rebuilt from the log.
+    Returns an empty list if the state format has changed, which triggers a rebuild from the log.
     """
     raw, state_format = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
     if raw is None or state_format not in (None, str(FORMAT).encode()):
@@ -71,12 +71,12 @@ def load_progress(checkpoint: Checkpoint) -> list[GenerationProgress]:
 def check_columns(checkpoint: Checkpoint, source: Source) -> None:
     """Raises DefinitionError if a column's type has changed since the stream was last read.
 
-    Times and integers look the same in a log, so earlier events would be misread.
+    The log encodes timestamps as integers, so earlier events would be misread.
     """
     for name, dtype in _saved_columns(checkpoint).items():
         if source.columns.get(name, dtype) != dtype:
             raise DefinitionError(
-                f"the stream {source.stream!r} has {name!r} as {dtype}, "
+                f"the stream {source.stream!r} stores column {name!r} as {dtype}, "
                 f"but source {source.name!r} now declares {source.columns[name]}",
                 "Use a new source name and table to read the topic again from the start."
                 if source.topic
@@ -96,7 +96,7 @@ def columns_meta(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
 
 
 def load_landing_progress(checkpoint: Checkpoint, first: int) -> LandingProgress:
-    """Loads the landing progress. A new checkpoint starts at the offset ``first``."""
+    """Loads the lake write progress. A new checkpoint starts at the offset ``first``."""
     raw = checkpoint.meta(_LANDED)
     if raw is not None:
         return LandingProgress(**orjson.loads(raw))
@@ -128,7 +128,7 @@ def culprit_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
 
 
 def flush_meta(tally: Tally, progress: Iterable[GenerationProgress]) -> dict[str, bytes]:
-    """The metadata that a flush saves."""
+    """Encodes the outcome counts and generation progress as checkpoint metadata."""
     counts = {"outcomes": tally.outcomes, "newest": tally.newest}
     if tally.rejected_after_copy:
         counts["rejected_after_copy"] = tally.rejected_after_copy
@@ -137,5 +137,5 @@ def flush_meta(tally: Tally, progress: Iterable[GenerationProgress]) -> dict[str
 
 
 def landed_meta(landed: LandingProgress) -> dict[str, bytes]:
-    """The metadata that a landing saves."""
+    """Encodes the lake write progress as checkpoint metadata."""
     return {_LANDED: orjson.dumps(asdict(landed))}

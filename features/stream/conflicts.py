@@ -1,7 +1,8 @@
 """Distinguishes exact duplicates from events that reuse an id with different values.
 
-This is done when events land in the lake, and only for duplicates, so it does not delay the online
-store. The checkpoint has the offset of each id's first event, which is read again to compare them.
+The check runs only for duplicates, when they are written to the lake, so it does not delay the
+online store. The checkpoint stores the offset of each id's original event, which is reread for the
+comparison.
 """
 
 from __future__ import annotations
@@ -24,24 +25,25 @@ from tondo.features.stream.screen import ACCEPTED, Block, EventClassifier
 _READ_EVENTS = 1_000
 """The maximum number of events in one log read."""
 _MOST_READS = 20
-"""If a block would need more reads of the log, one scan of the lake is tried first."""
+"""The number of log reads per block above which the lake is scanned first."""
 
 
 class ConflictFinder:
     """Compares a partition's duplicate events with their originals."""
 
     def __init__(
-        self, source: Source, partition: int, log: EventLog, lake: Lake, screen: EventClassifier
+        self, source: Source, partition: int, log: EventLog, lake: Lake, classify: EventClassifier
     ) -> None:
         self._source, self._partition = source, partition
-        self._log, self._lake, self._screen = log, lake, screen
+        self._log, self._lake, self._screen = log, lake, classify
         # The log sets available_at, so it differs even in an exact repeat.
         self._columns = [name for name in source.given_columns if name != source.available_at]
 
     def reasons(self, block: Block) -> dict[int, str]:
-        """The reasons for rejecting the duplicates that differ from their original, by row.
+        """Maps the row index of each conflicting duplicate to a rejection reason.
 
-        If neither the log nor the lake still has the original, the duplicate counts as a repeat.
+        If the original is no longer in the log or the lake, the duplicate is assumed to be
+        identical.
         """
         if not block.originals:
             return {}
@@ -71,14 +73,14 @@ class ConflictFinder:
                 missing = np.setdiff1d(missing, events.column(OFFSET).to_numpy()).tolist()
 
     def _from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
-        first = first_retained_offset(self._log, self._partition)
-        for batch in _batches([offset for offset in offsets if offset >= first]):
+        first_offset = first_retained_offset(self._log, self._partition)
+        for batch in _batches([offset for offset in offsets if offset >= first_offset]):
             try:
                 events = self._log.read(self._partition, batch[0], batch[-1] - batch[0] + 1)
             except (NotFound, DamagedData):
                 continue  # the lake has its own copy, and an old event must not block new ones
-            needed = set(batch)
-            if events := [event for event in events if event.offset in needed]:
+            batch_offsets = set(batch)
+            if events := [event for event in events if event.offset in batch_offsets]:
                 originals = self._screen(events)
                 yield originals.events.filter(pa.array(originals.outcomes == ACCEPTED))
 
@@ -86,22 +88,22 @@ class ConflictFinder:
         if self._source.table not in self._lake.tables():
             return
         table = source_table(self._source)
-        stored = self._lake.describe(table.name).schema.names
-        where = [
+        stored_columns = self._lake.describe(table.name).schema.names
+        conditions = [
             Condition(PARTITION, "==", self._partition),
             Condition(OFFSET, ">=", offsets[0]),
             Condition(OFFSET, "<=", offsets[-1]),
             Condition(OFFSET, "in", offsets),
         ]
-        columns = [name for name in (*self._columns, OFFSET) if name in stored]
-        yield table.conform(self._lake.scan(table.name, columns=columns, where=where))
+        columns = [name for name in (*self._columns, OFFSET) if name in stored_columns]
+        yield table.conform(self._lake.scan(table.name, columns=columns, where=conditions))
 
     def _digests(self, events: pa.Table) -> Words:
         return row_digests([*typed_columns(events, self._source, self._columns).values()])
 
 
 def _batches(offsets: Sequence[int]) -> list[list[int]]:
-    """Splits sorted offsets into groups that one read of the log covers."""
+    """Splits sorted offsets into batches that can each be fetched in one log read."""
     batches: list[list[int]] = []
     for offset in offsets:
         if not batches or offset - batches[-1][0] >= _READ_EVENTS:

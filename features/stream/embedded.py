@@ -1,6 +1,6 @@
 """A single-machine event log: append-only files, one folder per partition.
 
-Any number of processes may read; one at a time appends to a partition.
+Each partition supports any number of reader processes and a single writer.
 ``features/stream/segment.py`` describes the file format.
 """
 
@@ -31,12 +31,11 @@ SEGMENT_BYTES = 64 << 20
 
 
 class EmbeddedLog(EventLog):
-    """Implements EventLog with files under a folder, ``<root>/<partition>/<first offset>.log``.
+    """A thread-safe EventLog stored in ``<root>/<partition>/<first offset>.log`` files.
 
-    An append returns when its rows are on disk, and they become visible to readers atomically.
-    The first append to a partition takes its lock until ``close``, and raises Conflict if
-    another process has it. Opening a log with a different partition count also raises
-    Conflict. Threads may share a log.
+    Appends are durable on return and become visible to readers atomically. The first append to a
+    partition locks it until ``close``. Raises Conflict if another process holds the lock, or if the
+    log already exists with a different partition count.
     """
 
     def __init__(
@@ -72,7 +71,7 @@ class EmbeddedLog(EventLog):
         return sum(partition.erase(event_offsets) for partition, event_offsets in events)
 
     def remains(self) -> tuple[str, ...]:
-        """Returns nothing, because the files are replaced."""
+        """Returns an empty tuple, because erasure rewrites the files and leaves no copies."""
         return ()
 
     def end(self, partition: int) -> int:
@@ -82,7 +81,7 @@ class EmbeddedLog(EventLog):
         return self._partition(partition).offset_at(appended_at)
 
     def close(self) -> None:
-        """Lets other processes append. Reads still work, and an append takes the lock again."""
+        """Releases the write locks. The log stays readable, and a later append locks again."""
         for partition in self._partitions:
             partition.close()
 
@@ -127,8 +126,8 @@ class _Partition:
                 raise expired_offset_error(offset, segments[0].first)
             events: list[Event] = []
             while len(events) < limit:
-                more, end = segments[index].read(offset + len(events), limit - len(events))
-                events += more
+                batch, end = segments[index].read(offset + len(events), limit - len(events))
+                events += batch
                 if len(events) >= limit or not self._open_next(index, end):
                     break
                 index += 1
@@ -177,6 +176,6 @@ class _Partition:
             raise DamagedData(
                 f"{current.path} ends before event {end.offset}, "
                 f"but {self._segments[index + 1].path} starts at a different event",
-                "Restore the segment between them from a backup.",
+                "Restore the missing segment from a backup.",
             )
         return True

@@ -62,7 +62,7 @@ class SourceFollower:
     def rows_before(self, time: int) -> list[EventRow]:
         """Returns the unread rows appended before ``time`` (UTC µs).
 
-        Raises Missed if one of them should have been returned by an earlier call.
+        Raises Missed if any row should have been returned by an earlier call.
         """
         through, offsets = self.reading.through, list(self.reading.offsets)
         if time <= through:
@@ -79,11 +79,11 @@ class SourceFollower:
         return sorted(rows, key=_available_at)
 
     def changes(self) -> dict[str, Sequence[Cell]]:
-        """Returns the new ids, by checkpoint space."""
+        """Returns the unsaved event ids, grouped by checkpoint space."""
         return {ids.space: list(ids.changes()) for ids in self._ids}
 
     def saved(self) -> None:
-        """Records that the new ids are in the checkpoint."""
+        """Marks the pending event ids as saved to the checkpoint."""
         for ids in self._ids:
             ids.saved()
 
@@ -101,9 +101,9 @@ class SourceFollower:
             try:
                 events = self._log.read(partition, offset, min(BLOCK, end - offset))
             except NotFound as error:
-                raise Missed(f"{name} was not read in time: {error.what}") from None
+                raise Missed(f"source {name} was not read in time: {error.what}") from None
             if events[0].appended_at < through:
-                raise Missed(f"an event of {name} became visible too late")
+                raise Missed(f"an event from source {name} became visible too late")
             yield self._screens[partition](events)
             offset = events[-1].offset + 1
 
@@ -128,7 +128,7 @@ class SourceFollower:
             return list(self._algebra.rows(event))
         except Exception as error:
             _log.warning(
-                "an event of %s cannot be joined", self._algebra.source.name, exc_info=error
+                "cannot join an event from source %s", self._algebra.source.name, exc_info=error
             )
             return []
 

@@ -1,8 +1,8 @@
 """Encodes events for Redis and Kafka as two byte strings: a metadata frame and the row.
 
-The row is plain JSON. The frame has a checksum, the offset, the time of the append, flags and, in
-the first event of an append, the id of the append. The checksum covers everything else, so events
-can neither change nor swap places unnoticed. An erased event has a frame and no row.
+The row is plain JSON. The frame contains a checksum, the offset, the append timestamp and flags.
+The first frame of each append also contains the append id. The checksum covers the frame and the
+row, so corruption and reordering are both detected. An erased event has a frame and an empty row.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _ESCAPED, _FIRST, _LAST, _ERASED = 1, 2, 4, 8
 
 
 class Frame(NamedTuple):
-    """The content of a frame; ``last`` marks the end of an append, ``appended_at`` is UTC µs."""
+    """An event's metadata. ``last`` marks the end of an append; ``appended_at`` is UTC µs."""
 
     offset: int
     appended_at: int
@@ -39,47 +39,47 @@ def new_append_id() -> bytes:
 
 
 def encode_frames(
-    rows: Sequence[PackedRow], offset: int, appended_at: int, append: bytes
+    rows: Sequence[PackedRow], offset: int, appended_at: int, append_id: bytes
 ) -> list[tuple[bytes, bytes]]:
     """Encodes the rows of one append as (frame, row) pairs, starting at ``offset``."""
     return reencode_frames(
         [
-            (Frame(offset + number, appended_at, escaped, False), payload)
-            for number, (payload, escaped) in enumerate(rows)
+            (Frame(offset + index, appended_at, escaped, False), payload)
+            for index, (payload, escaped) in enumerate(rows)
         ],
-        append,
+        append_id,
     )
 
 
 def reencode_frames(
-    events: Sequence[tuple[Frame, bytes]], append: bytes
+    events: Sequence[tuple[Frame, bytes]], append_id: bytes
 ) -> list[tuple[bytes, bytes]]:
     """Re-encodes existing events as the (frame, row) pairs of a new append."""
-    final = len(events) - 1
+    last_index = len(events) - 1
     frames = []
-    for number, (frame, payload) in enumerate(events):
-        flags = _ESCAPED * frame.escaped | _FIRST * (number == 0) | _LAST * (number == final)
+    for index, (frame, payload) in enumerate(events):
+        flags = _ESCAPED * frame.escaped | _FIRST * (index == 0) | _LAST * (index == last_index)
         flags |= _ERASED * frame.erased
         body = _BODY.pack(frame.offset, frame.appended_at, flags)
-        body += append if number == 0 else b""
+        body += append_id if index == 0 else b""
         frames.append((_CHECKSUM.pack(crc32(payload, crc32(body))) + body, payload))
     return frames
 
 
 def erased_frame(frame: Frame) -> tuple[Frame, bytes]:
-    """The frame and the row that replace an event when it is erased."""
+    """Returns the tombstone (frame, row) pair that replaces an erased event."""
     return frame._replace(escaped=False, erased=True), b""
 
 
-def read_frame(frame: bytes, payload: bytes, where: str) -> Frame:
-    """Decodes a frame. Raises DamagedData, naming ``where``, if the frame or row is corrupted."""
+def read_frame(frame: bytes, payload: bytes, location: str) -> Frame:
+    """Decodes a frame. Raises DamagedData if the frame or row at ``location`` is corrupted."""
     if len(frame) < _CHECKSUM.size + _BODY.size:
-        raise _corruption_error(where)
+        raise _corruption_error(location)
     offset, appended_at, flags = _BODY.unpack_from(frame, _CHECKSUM.size)
     body = frame[_CHECKSUM.size :]
     size = _BODY.size + (_APPEND_BYTES if flags & _FIRST else 0)
     if len(body) != size or _CHECKSUM.unpack_from(frame)[0] != crc32(payload, crc32(body)):
-        raise _corruption_error(where)
+        raise _corruption_error(location)
     return Frame(offset, appended_at, *(flags & flag != 0 for flag in (_ESCAPED, _LAST, _ERASED)))
 
 
@@ -89,8 +89,8 @@ def decode_event(frame: Frame, payload: bytes) -> Event:
     return Event(frame.offset, frame.appended_at, row)
 
 
-def _corruption_error(where: str) -> DamagedData:
+def _corruption_error(location: str) -> DamagedData:
     return DamagedData(
-        f"{where} is corrupted",
-        "Restore it from a backup, and let only Tondo write there. No event was skipped.",
+        f"{location} is corrupted",
+        "Restore the log from a backup. Only Tondo may write to it. No event was skipped.",
     )

@@ -1,4 +1,4 @@
-"""Generations: each holds the head of one view version in one partition."""
+"""Manages generations. A generation is one partition's head for one view version."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ SERVED_VERSIONS = 2
 
 @dataclass(frozen=True, slots=True)
 class JoinPosition:
-    """The read position in a joined view's logs, and the lake snapshot that precedes them.
+    """The read position in a joined view's logs, and the lake snapshot for its tail.
 
-    Events appended before ``through`` (UTC µs) have been read. ``offsets`` has each partition's
-    next offset.
+    All events appended before ``through`` (UTC µs) have been read. ``offsets`` lists the next
+    offset for each partition.
     """
 
     through: int
@@ -41,11 +41,11 @@ JoinPositions: TypeAlias = Mapping[str, JoinPosition]
 
 @dataclass(frozen=True, slots=True)
 class GenerationProgress:
-    """A generation's metadata, saved alongside its states. Times are UTC µs.
+    """A generation's metadata, saved alongside its states. Timestamps are UTC µs.
 
-    ``newest`` is the latest available_at in the generation, which includes every event available
-    before ``through``. ``published`` is whether the store has ever published the version.
-    ``joined`` has the read positions in the joined logs.
+    ``newest`` is the latest available_at seen. ``through`` is the watermark: all earlier events are
+    included. ``published`` is true once the store has published the version. ``joined`` contains
+    the read positions in the joined logs.
     """
 
     version: Version
@@ -55,7 +55,7 @@ class GenerationProgress:
     joined: JoinPositions = field(default_factory=dict)
 
     def to_data(self) -> dict[str, Any]:
-        """The progress as JSON data."""
+        """Returns the progress as a JSON-serializable dict."""
         data = dataclasses.asdict(self)
         return data if self.joined else {n: part for n, part in data.items() if n != "joined"}
 
@@ -67,7 +67,7 @@ class GenerationProgress:
 
 
 class Joining(Protocol):
-    """Joins the events of a head with features of other entities."""
+    """The interface for enriching a head's events with other entities' features."""
 
     def __call__(self, events: pa.Table) -> pa.Table:
         """Adds the joined columns to events, which must arrive in log order."""
@@ -82,7 +82,7 @@ class Joining(Protocol):
         ...
 
     def saved(self) -> None:
-        """Records that the changes are in the checkpoint."""
+        """Marks the pending changes as saved to the checkpoint."""
         ...
 
     def spaces(self) -> Collection[str]:
@@ -91,9 +91,9 @@ class Joining(Protocol):
 
 
 class Generation:
-    """Processes a partition's accepted events from its version's cut on.
+    """Aggregates a partition's accepted events, starting at a version's cutoff time.
 
-    ``excluded`` are the digests of ids that the version's tail already counts.
+    ``excluded`` contains the digests of event ids that are already in the version's tail.
     """
 
     def __init__(
@@ -128,7 +128,7 @@ class Generation:
         return {self._states.space, *(() if self._joining is None else self._joining.spaces())}
 
     def select(self, block: Block, accepted: pa.Table) -> pa.Table:
-        """The block's accepted events that belong to this head, with their joined columns."""
+        """Filters a block's accepted events for this head and adds the joined columns."""
         mask = micros(accepted.column(self.algebra.source.available_at)) >= self.version.cut
         ids = block.accepted_ids
         if self.excluded and ids is not None:
@@ -137,9 +137,9 @@ class Generation:
         return events if self._joining is None else self._joining(events)
 
     def add(self, partials: TileUpdates, events: pa.Table) -> None:
-        """Adds the view's partial aggregates of these events to the states.
+        """Merges the events' partial aggregates into the entity states.
 
-        If it raises, the generation must be discarded.
+        After an exception, the states may be inconsistent and the generation must be discarded.
         """
         partials.add_to(self._states.of(partials.touched))
         self._states.touched |= partials.touched
@@ -165,7 +165,7 @@ class Generation:
         self._update_newest(events)
 
     def advance_watermark(self, through: int) -> None:
-        """Records that everything available before this time is in the head."""
+        """Records that the head includes all events available before ``through``."""
         through = max(self._progress.through, through)
         self._progress = dataclasses.replace(self._progress, through=through)
 
@@ -175,7 +175,7 @@ class Generation:
             self._progress = dataclasses.replace(self._progress, published=True)
 
     def head(self, offset: int) -> Head:
-        """The head's position after all events before the offset."""
+        """Returns the head's position after processing all events before ``offset``."""
         return Head(offset, self._progress.newest, self._progress.through)
 
     def settled(self) -> tuple[list[Cell], Changes]:
@@ -185,7 +185,7 @@ class Generation:
         return cells, {self._states.space: states, **joined}
 
     def saved(self) -> None:
-        """Records that the settled states are in the checkpoint."""
+        """Marks the flushed states as saved to the checkpoint."""
         self._states.saved()
         if self._joining is not None:
             self._joining.saved()
@@ -199,15 +199,15 @@ class Generation:
 
 
 def space_of(version: Version) -> str:
-    """The checkpoint's space for a generation's states; each failed attempt has its own."""
+    """Returns the checkpoint space for a generation's states, unique per build attempt."""
     return f"{version.view}/{version.number}.{version.cut}.{version.snapshot}"
 
 
 def is_retired(progress: GenerationProgress, published: Sequence[Version]) -> bool:
     """Returns whether the generation's version will never be served again.
 
-    ``published`` are the store's versions, the current one first. A version that was never
-    published is still being built if its number is higher than theirs; otherwise it has failed.
+    ``published`` lists the store's versions, newest first. An unpublished version is still being
+    built if its number exceeds all published numbers. Otherwise its build has failed.
     """
     version = progress.version
     if version in published:

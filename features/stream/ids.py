@@ -40,21 +40,22 @@ class SeenIds:
         self._new: dict[bytes, int] = {}
 
     def judge(self, block: Block, ids: Sequence[bytes | None]) -> Block:
-        """Marks accepted events with an earlier id as duplicates, and records the other ids.
+        """Marks accepted events with previously seen ids as duplicates, and records new ids.
 
-        ``ids`` are those of all events in the block. Null ids are never duplicates, and only
-        accepted events have their ids recorded.
+        ``ids`` contains one digest for each event in the block. Null ids are never duplicates.
         """
         offsets = block.events.column(OFFSET).to_pylist()
         accepted = np.flatnonzero(block.outcomes == ACCEPTED).tolist()
-        by_row = {row: digest for row in accepted if (digest := ids[row]) is not None}
-        saved = self._checkpoint.get(self.space, list(by_row.values()))
+        digests_by_row = {row: digest for row in accepted if (digest := ids[row]) is not None}
+        saved_offsets = self._checkpoint.get(self.space, list(digests_by_row.values()))
         outcomes, originals = block.outcomes.copy(), {}
-        for (row, digest), raw in zip(by_row.items(), saved, strict=True):
+        for (row, digest), raw in zip(digests_by_row.items(), saved_offsets, strict=True):
             offset = offsets[row]
-            first = int.from_bytes(raw, "big") if raw else self._new.setdefault(digest, offset)
-            if first < offset:
-                outcomes[row], originals[row] = DUPLICATE, first
+            first_offset = (
+                int.from_bytes(raw, "big") if raw else self._new.setdefault(digest, offset)
+            )
+            if first_offset < offset:
+                outcomes[row], originals[row] = DUPLICATE, first_offset
         return replace(block, ids=ids, outcomes=outcomes, originals=originals)
 
     def discard_block(self, block: Block) -> None:
@@ -65,11 +66,11 @@ class SeenIds:
                 del self._new[digest]
 
     def changes(self) -> Iterator[tuple[bytes, bytes]]:
-        """The ids that are new since the last ``saved``, for the checkpoint."""
+        """Returns the unsaved ids as checkpoint (key, value) pairs."""
         return ((digest, first.to_bytes(_BYTES, "big")) for digest, first in self._new.items())
 
     def saved(self) -> None:
-        """Forgets the new ids, because the checkpoint has them now."""
+        """Clears the in-memory ids after they have been saved to the checkpoint."""
         self._new.clear()
 
 
@@ -105,7 +106,7 @@ class DigestSet:
         return len(self._sorted)
 
     def has(self, digests: Sequence[bytes | None]) -> npt.NDArray[np.bool_]:
-        """Whether each of the digests is in the set; None is in no set."""
+        """Returns a boolean membership mask for the digests. None is never a member."""
         if not len(self):
             return np.zeros(len(digests), dtype=bool)
         values = np.array([digest or b"" for digest in digests], _DIGEST)
@@ -123,7 +124,7 @@ class TailIds:
         self._by_tail: dict[tuple[int, int], DigestSet] = {}
 
     def __call__(self, version: Version) -> DigestSet | None:
-        """Digests of the ids that count in the tail; None if events have no ids.
+        """Returns the digests of the event ids in a tail, or None if there are no ids.
 
         Raises NotFound if the lake no longer has the snapshot that the tail was read from.
         """
@@ -142,8 +143,8 @@ class TailIds:
     def _read(self, version: Version) -> Iterator[list[bytes]]:
         source = self._source
         columns = [*dict.fromkeys([*source.id_columns, source.event_time, source.available_at])]
-        before = Condition(source.available_at, "<", version.cut)
+        before_cut = Condition(source.available_at, "<", version.cut)
         table = LakeEvents(self._lake, source.table)
-        for events in table.pieces(version.snapshot, columns, [before]):
+        for events in table.pieces(version.snapshot, columns, [before_cut]):
             digests = id_digests(event_ids(on_time_events(events, source), source))
             yield [digest for digest in digests if digest is not None]

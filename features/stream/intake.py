@@ -1,7 +1,7 @@
-"""Appends files to the event log, each row once, even after a crash.
+"""Appends rows from files to the event log exactly once, even across crashes.
 
-Each row records its file and its number within the partition, in a column that no source has. The
-next attempt therefore finds what an interrupted one has appended, and continues after it.
+Each row is tagged with its file and its sequence number within the partition, in a reserved column.
+A retry uses these tags to resume where the interrupted attempt stopped.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ class AppendResult:
 
 @dataclass(frozen=True, slots=True)
 class _FileAttempt:
-    """One attempt to append a file, whose rows are in the log from the offsets ``starts`` on.
+    """One attempt to append a file. ``starts`` lists its start offset in each partition.
 
-    The number 0 stands for a file that was never appended.
+    ``number`` is 0 if the file has never been appended.
     """
 
     digest: str
@@ -71,38 +71,40 @@ def append_files(
     progress: ProgressCallback | None = None,
     admit: Callable[[Sequence[TypedRows]], None] = lambda files: None,
 ) -> AppendResult:
-    """Appends the files' rows to the log, each to its partition.
+    """Partitions the files' rows and appends them to the log.
 
-    ``folder`` records the files; those that are already in the log are skipped, unless ``again``.
-    ``admit`` may refuse the new files by raising an error; an interrupted one is always finished.
-    Raises the same errors as ``ingest`` for a file that does not match the source, before anything
-    is appended, and Conflict if another process is appending.
+    Progress is tracked in ``folder``. Files that were already appended are skipped unless ``again``
+    is set. The ``admit`` callback can reject new files by raising an error, and is not applied to
+    interrupted files.
+
+    If a file does not match the source, raises the same errors as ``ingest`` before appending
+    anything. Raises Conflict if another process is appending.
     """
     with storage(folder):
         folder.mkdir(parents=True, exist_ok=True)
     with _lock_folder(folder):
-        tries = [(rows, _last_attempt(folder, digest_of(rows, source))) for rows in files]
+        attempts = [(rows, _last_attempt(folder, digest_of(rows, source))) for rows in files]
         pending = {
-            last.digest: (rows, last) for rows, last in tries if again or last.state != "done"
+            last.digest: (rows, last) for rows, last in attempts if again or last.state != "done"
         }
         total = sum(table.num_rows for rows, _ in pending.values() for table in rows.tables())
-        remarks = sum((rows.remarks for rows, _ in pending.values()), Remarks()).texts()
+        warnings = sum((rows.remarks for rows, _ in pending.values()), Remarks()).texts()
         admit([rows for rows, last in pending.values() if last.state != "begun"])
-        appended = 0
+        appended_count = 0
         for rows, last in pending.values():
             attempt = _start_attempt(folder, log, last)
             for count in _append(log, source, rows, attempt):
-                appended += count
+                appended_count += count
                 if progress is not None:
-                    progress(f"append {source.stream}", appended, max(appended, total))
+                    progress(f"append {source.stream}", appended_count, max(appended_count, total))
             _write(folder, replace(attempt, state="done"))
-    read = {rows.file for rows, _ in pending.values()}
-    skipped = tuple(str(rows.file.path) for rows in files if rows.file not in read)
-    return AppendResult(appended, skipped, remarks)
+    processed_files = {rows.file for rows, _ in pending.values()}
+    skipped = tuple(str(rows.file.path) for rows in files if rows.file not in processed_files)
+    return AppendResult(appended_count, skipped, warnings)
 
 
 def check_finished(folder: Path) -> None:
-    """Raises Conflict if only part of a file is in the log."""
+    """Raises Conflict if a file was only partially appended to the log."""
     for path in sorted(folder.glob("*.json")):
         if _last_attempt(folder, path.stem).state == "begun":
             raise Conflict(
@@ -118,10 +120,12 @@ def partitions_of(source: Source, rows: pa.Table, partitions: int) -> list[int]:
     """
     if partitions == 1:
         return [0] * rows.num_rows
-    usable = [name for name, dtype in source.columns.items() if dtype in _PARTITION_KEY_TYPES]
-    name = source.bucket_by if source.bucket_by in usable else usable[0]
+    hashable_columns = [
+        name for name, dtype in source.columns.items() if dtype in _PARTITION_KEY_TYPES
+    ]
+    name = source.bucket_by if source.bucket_by in hashable_columns else hashable_columns[0]
     buckets = bucket_of(rows.select([name]), partitions)
-    if source.id_columns and set(source.id_columns) <= set(usable):
+    if source.id_columns and set(source.id_columns) <= set(hashable_columns):
         ids = event_ids(rows, source)
         by_id = bucket_of(pa.table([ids], ["id"]), partitions)
         buckets = np.where(ids.is_null(), buckets, by_id)
@@ -141,20 +145,22 @@ def partition_log_rows(
 
 
 def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt) -> Iterator[int]:
-    """Appends the rows that are not in the log yet; yields how many rows were checked."""
+    """Appends the rows that are not yet in the log, and yields the size of each input batch."""
     for partition in range(log.partitions):
         log.append(partition, [])  # settles earlier appends, so that none arrives after the check
-    appended = [_count_appended(log, partition, attempt) for partition in range(log.partitions)]
-    seen = [0] * log.partitions
+    appended_counts = [
+        _count_appended(log, partition, attempt) for partition in range(log.partitions)
+    ]
+    row_counts = [0] * log.partitions
     for rows in _batches(file):
         for partition, partition_rows in partition_log_rows(source, rows, log.partitions).items():
-            numbered = [
+            tagged_rows = [
                 row | {ORIGIN: f"{attempt.origin}{number}"}
-                for number, row in enumerate(partition_rows, seen[partition])
-                if number >= appended[partition]
+                for number, row in enumerate(partition_rows, row_counts[partition])
+                if number >= appended_counts[partition]
             ]
-            log.append(partition, numbered)
-            seen[partition] += len(partition_rows)
+            log.append(partition, tagged_rows)
+            row_counts[partition] += len(partition_rows)
         yield rows.num_rows
 
 
@@ -208,7 +214,7 @@ def _attempt_path(folder: Path, digest: str) -> Path:
 
 @contextmanager
 def _lock_folder(folder: Path) -> Iterator[None]:
-    """Locks the folder against other processes that append files, until the process ends."""
+    """Holds an exclusive lock on the folder. Raises Conflict if it is already locked."""
     with storage(folder):
         file = (folder / "lock").open("ab")
     with file:
@@ -217,6 +223,6 @@ def _lock_folder(folder: Path) -> Iterator[None]:
         except BlockingIOError:
             raise Conflict(
                 f"another process is appending files to the log of {folder.parent.name}",
-                "Try again when it has finished.",
+                "Wait for that process to finish, then try again.",
             ) from None
         yield

@@ -1,9 +1,9 @@
-"""Joins the events of a stream with features of other entities, as of when each was appended.
+"""Point-in-time joins of stream events with other entities' features.
 
-The online store cannot say what a feature was a moment ago, because it merges the events of a hop.
-So every head of a joined view has its own copy of what it is joined with, in the checkpoint: a tail
-from the lake, and states that follow the logs of the other sources. These are read up to the time
-of an event and no further, so that its values depend on the logs alone.
+The online store merges all events within a hop, so it cannot return past feature values. Each head
+therefore stores a private copy of its joined views in the checkpoint: a tail from the lake, plus
+states updated from the other sources' logs. Those logs are read only up to each event's append
+time, which makes the join deterministic.
 """
 
 from __future__ import annotations
@@ -80,21 +80,21 @@ class Joins:
         )
         return JoinPosition(head.cut, snapshot, offsets)
 
-    def _open_view(self, plan: ViewPlan, head: Version, reading: JoinPosition) -> JoinedView:
-        source, space, followed = plan.view.source, _space(plan, head), None
+    def _open_view(self, plan: ViewPlan, head: Version, position: JoinPosition) -> JoinedView:
+        source, space, follower = plan.view.source, _space(plan, head), None
         if source.stream is not None:
-            tail = Version(view_id(plan.view), 1, head.cut, source.partitions, reading.snapshot)
-            followed = SourceFollower(
+            tail = Version(view_id(plan.view), 1, head.cut, source.partitions, position.snapshot)
+            follower = SourceFollower(
                 ViewAlgebra(plan.view),
                 tail,
-                reading,
+                position,
                 log=self._log(source),
                 lake=self._lake,
                 checkpoint=self._checkpoint,
                 space=f"{space}{_IDS}",
                 tolerance=self._tolerance,
             )
-        return JoinedView(plan, space, self._checkpoint, followed, reading)
+        return JoinedView(plan, space, self._checkpoint, follower, position)
 
     def _log(self, source: Source) -> EventLog:
         if source.name not in self._logs:
@@ -126,7 +126,7 @@ class EventJoiner:
         return {space: cells for view in self._views for space, cells in view.changes().items()}
 
     def saved(self) -> None:
-        """Records that the changes are in the checkpoint."""
+        """Marks the pending changes as saved to the checkpoint."""
         for view in self._views:
             view.saved()
 
@@ -143,11 +143,11 @@ class JoinedView:
         plan: ViewPlan,
         space: str,
         checkpoint: Checkpoint,
-        followed: SourceFollower | None,
-        reading: JoinPosition,
+        follower: SourceFollower | None,
+        position: JoinPosition,
     ) -> None:
         self.plan, self.space = plan, space
-        self._checkpoint, self._followed, self._reading = checkpoint, followed, reading
+        self._checkpoint, self._followed, self._reading = checkpoint, follower, position
         self._reader = ViewReader(plan)
         self._indices = {name: self._reader.names.index(name) for name in plan.features}
         self._states = StateCache(ViewAlgebra(plan.view).slots, checkpoint, f"{space}/states")
@@ -160,14 +160,14 @@ class JoinedView:
         return self._reading if self._followed is None else self._followed.reading
 
     def columns(self, keys: Sequence[pa.Array], times: Sequence[int]) -> dict[str, pa.Array]:
-        """The joined columns of events with these keys, as of these times (UTC µs)."""
-        due = deque[EventRow]()
+        """Returns the joined feature columns for ``keys`` as of ``times`` (UTC µs)."""
+        pending_rows = deque[EventRow]()
         if self._followed is not None and times:
-            due.extend(self._followed.rows_before(times[-1]))
+            pending_rows.extend(self._followed.rows_before(times[-1]))
         rows = list[Sequence[ValueAndState]]()
         for key, time in zip(map(key_bytes, _tuples(keys)), times, strict=True):
-            while due and due[0].order[1] < time:
-                self._add(due.popleft())
+            while pending_rows and pending_rows[0].order[1] < time:
+                self._add(pending_rows.popleft())
             rows.append(self._reader.null if key is None else self._values(key, time))
         return {
             joined_column(self.plan.role, name): pa.array(
@@ -183,7 +183,7 @@ class JoinedView:
         return {self._states.space: states, **ids}
 
     def saved(self) -> None:
-        """Records that the changes are in the checkpoint."""
+        """Marks the pending changes as saved to the checkpoint."""
         self._states.saved()
         if self._followed is not None:
             self._followed.saved()

@@ -1,9 +1,9 @@
-"""Lands events from the log in the lake: accepted events and dead letters, each exactly once.
+"""Writes ("lands") accepted events and dead letters from the log to the lake exactly once.
 
-The summary of a table has a mark for each partition: the offset up to which it has landed. The mark
-is in the same snapshot as the rows, so that a crash neither loses nor repeats an event. Each
-snapshot also records the mark that it started from, which a table accepts only once. So if two
-processes land the same partition, one of them fails.
+Each table's summary stores a mark per partition: the log offset written so far. The mark is
+committed in the same snapshot as the rows, so a crash cannot lose or duplicate events. The previous
+mark serves as the commit's idempotency key, so if two processes write the same partition, one
+commit fails.
 """
 
 from __future__ import annotations
@@ -34,20 +34,20 @@ BlockReader = Callable[[int, int], Block | None]
 
 @dataclass(frozen=True, slots=True)
 class LandingProgress:
-    """The offsets before which all accepted events and all dead letters have landed."""
+    """The exclusive end offsets of the accepted events and dead letters in the lake."""
 
     rows: int = 0
     letters: int = 0
 
     @property
     def whole(self) -> int:
-        """The offset before which both accepted events and dead letters have landed."""
+        """The offset up to which both accepted events and dead letters are in the lake."""
         return min(self.rows, self.letters)
 
 
 @dataclass(slots=True)
 class _LandingRange:
-    """The events to land, the marks of the tables, and the dead letters found so far."""
+    """An in-progress lake write: its offset range, row count and buffered dead letters."""
 
     after: LandingProgress
     marks: LandingProgress
@@ -64,7 +64,7 @@ class Lander:
         source: Source,
         partition: int,
         lake: Lake,
-        judge: BlockReader,
+        read_block: BlockReader,
         conflicts: ConflictFinder,
     ) -> None:
         self._lake = lake
@@ -72,36 +72,38 @@ class Lander:
         self._letters = letter_table(source)
         self._partition_name = f"{source.stream}/{partition}"
         self._mark = _mark_key(source, partition)
-        self._judge = judge
+        self._judge = read_block
         self._conflicts = conflicts
 
     def marked(self, previous: LandingProgress) -> LandingProgress:
-        """Returns the landing progress from the tables' marks, or ``previous`` if that is ahead."""
+        """Returns the later of ``previous`` and the progress recorded in the lake."""
         return _merge_progress(previous, self._marks())
 
-    def land(self, previous: LandingProgress, to: int) -> tuple[LandingProgress, int]:
-        """Lands all events before ``to``, and returns the progress and the new row count.
+    def land(self, previous: LandingProgress, end_offset: int) -> tuple[LandingProgress, int]:
+        """Writes events before the offset ``end_offset`` and returns (progress, rows written).
 
-        ``previous`` is the result of an earlier call, or empty. Raises Conflict if another process
-        lands the partition at the same time, Unavailable if the lake's storage fails. What has
-        landed stays and is not repeated.
+        ``previous`` is the progress from the last call, if any. Raises Conflict if another process
+        is writing the same partition, and Unavailable on a storage failure. Retrying never
+        duplicates events.
         """
-        if previous.whole >= to:
+        if previous.whole >= end_offset:
             return previous, 0
         marks = self._marks()
-        after = _merge_progress(previous, marks)
-        if after.whole >= to:
-            return after, 0
-        pending = _LandingRange(after, marks, to)
+        start = _merge_progress(previous, marks)
+        if start.whole >= end_offset:
+            return start, 0
+        pending = _LandingRange(start, marks, end_offset)
         tables = self._accepted(pending)
-        first = next(tables, None)
-        if first is None:
+        first_table = next(tables, None)
+        if first_table is None:
             self._store_letters(pending)
         else:
             self._lake.create(self._rows)
-            data = chain([first], tables, self._letters_last(pending))
-            self._append(self._rows, data, marks.rows, to)
-        return LandingProgress(max(after.rows, to), max(after.letters, to)), pending.rows
+            data = chain([first_table], tables, self._letters_last(pending))
+            self._append(self._rows, data, marks.rows, end_offset)
+        return LandingProgress(
+            max(start.rows, end_offset), max(start.letters, end_offset)
+        ), pending.rows
 
     def _accepted(self, pending: _LandingRange) -> Iterator[pa.Table]:
         offset = pending.after.whole
@@ -122,7 +124,7 @@ class Lander:
                 yield rows
 
     def _letters_last(self, pending: _LandingRange) -> Iterator[pa.Table]:
-        """Stores the dead letters when all are known, just before the rows are committed."""
+        """Stores the buffered dead letters just before the rows are committed. Yields nothing."""
         self._store_letters(pending)
         yield from ()
 
@@ -145,7 +147,7 @@ class Lander:
 
 
 def landed_offsets(summaries: Sequence[Mapping[str, str]], source: Source) -> list[int]:
-    """Returns each partition's landed offset, from the marks in a source's table summaries."""
+    """Reads each partition's committed log offset from a source's table summaries."""
     return [
         max((int(summary.get(_mark_key(source, partition), 0)) for summary in summaries), default=0)
         for partition in range(source.partitions)
@@ -158,7 +160,7 @@ def _mark_key(source: Source, partition: int) -> str:
 
 def _merge_progress(left: LandingProgress, right: LandingProgress) -> LandingProgress:
     rows = max(left.rows, right.rows)
-    # Without dead letters their mark does not move, but rows are committed after the letters.
+    # Dead letters are committed before rows, so they are complete at least up to the row mark.
     return LandingProgress(rows, max(left.letters, right.letters, rows))
 
 

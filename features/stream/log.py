@@ -10,17 +10,18 @@ from typing import Any, Protocol
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
 
 NEVER = -(1 << 63)
-"""An ``appended_at`` before all others."""
+"""A sentinel timestamp that sorts before every real ``appended_at``."""
 NO_ROW: Mapping[str, Any] = MappingProxyType({})
-"""The row of an erased event; it cannot be appended."""
+"""The placeholder row for an erased event. It cannot be appended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
     """One event in the log.
 
-    ``appended_at`` is UTC µs by the log's clock and never decreases within a partition. ``row`` has
-    the source's columns; times in it are UTC µs. The ``row`` of an erased event is NO_ROW.
+    ``appended_at`` is the append timestamp in UTC µs, which never decreases within a partition.
+    ``row`` maps the source's columns to values, with timestamps in UTC µs. For an erased event,
+    ``row`` is NO_ROW.
     """
 
     offset: int
@@ -34,7 +35,7 @@ class Event:
 
 
 class EventLog(Protocol):
-    """An ordered, durable, replayable log of one stream; partitions count from 0."""
+    """An ordered, durable, replayable log for one stream. Partitions are numbered from 0."""
 
     @property
     def partitions(self) -> int:
@@ -42,13 +43,15 @@ class EventLog(Protocol):
         ...
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        """Adds rows in their order and returns the offset after the last one, once durable.
+        """Durably appends rows in order and returns the next offset.
 
-        ``appended_at`` is the clock's time, or the last event's if the clock went back. Raises
-        BadInput for a row that cannot be written as JSON, Conflict if another process appends to
-        the partition and only one may, Unavailable if the storage fails. Nothing is added then.
-        The exception is a lost server response: the append may still take effect, but never
-        partially. An empty append resolves any such pending append and returns the end offset.
+        ``appended_at`` is set to the current time, or to the previous event's timestamp if the
+        clock moved backward. Raises BadInput if a row is not JSON-serializable, Conflict if another
+        writer owns the partition, and Unavailable on a storage failure.
+
+        A failed call appends nothing, unless only the server's response was lost. Such an append
+        may still take effect, but never partially. An empty append resolves any pending append and
+        returns the end offset.
         """
         ...
 
@@ -61,14 +64,15 @@ class EventLog(Protocol):
         ...
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        """Permanently erases these events' rows and returns the number newly erased.
+        """Permanently erases the given events' rows and returns the number newly erased.
 
-        ``offsets`` are by partition. Each event keeps its offset and ``appended_at``; reading it
-        yields an event that is ``erased`` and has NO_ROW. Other events and the ends do not change.
-        Afterwards the rows are not stored anywhere, not even in leftovers of a crash, except as
-        ``remains`` says. Repeating the call does nothing. No other process may use the log
-        meanwhile. Raises Conflict if one appends, Unavailable if the storage fails or cannot erase;
-        then the same call finishes the work.
+        ``offsets`` maps partitions to event offsets. An erased event retains its offset and
+        ``appended_at``, but its row becomes NO_ROW. Other events and the end offsets are unchanged.
+        No copies survive, even in files left by a crash, except as reported by ``remains``.
+
+        The call is idempotent and requires exclusive access to the log. Raises Conflict if another
+        process appends, and Unavailable if the storage fails or cannot erase data. Retry the call
+        to complete the erasure.
         """
         ...
 
@@ -77,29 +81,31 @@ class EventLog(Protocol):
         ...
 
     def end(self, partition: int) -> int:
-        """The offset that the next event will have."""
+        """Returns the offset that will be assigned to the partition's next event."""
         ...
 
     def offset_at(self, partition: int, appended_at: int) -> int:
-        """The first offset of an event appended at that time (UTC µs) or later, or the end."""
+        """Returns the first offset appended at or after a timestamp (UTC µs), or the end."""
         ...
 
 
 def first_retained_offset(log: EventLog, partition: int) -> int:
-    """The offset of the first event that retention has not removed, or the end."""
+    """Returns the oldest retained offset, or the end offset if the partition is empty."""
     return log.offset_at(partition, NEVER)
 
 
 def check_partition_count(partitions: int) -> None:
     """Raises BadInput if the partition count is less than 1."""
     if partitions < 1:
-        raise BadInput(f"a log cannot have {partitions} partitions", "Use at least one.")
+        raise BadInput(f"a log cannot have {partitions} partitions", "Use at least 1 partition.")
 
 
 def check_partition(partition: int, partitions: int) -> None:
     """Raises NotFound if the partition number is out of range."""
     if not 0 <= partition < partitions:
-        raise NotFound(f"the log has no partition {partition}", f"Use 0 to {partitions - 1}.")
+        raise NotFound(
+            f"the log has no partition {partition}", f"Use a partition from 0 to {partitions - 1}."
+        )
 
 
 def expired_offset_error(offset: int, first: int) -> NotFound:

@@ -20,7 +20,7 @@ MESSAGE = "__message"
 TOPIC, TOPIC_PARTITION, TOPIC_OFFSET = "__topic", "__topic_partition", "__topic_offset"
 KEY, VALUE, HEADERS, TIME = "__key", "__value", "__headers", "__message_time"
 FEED, NUMBER = "__feed", "__letter"
-"""The stream and its partition, and the number of the dead letter within them."""
+"""The columns for a dead letter's stream partition and its sequence number in that partition."""
 RAW = (KEY, VALUE, HEADERS)
 COLUMNS = pa.schema(
     {
@@ -36,7 +36,7 @@ COLUMNS = pa.schema(
 
 
 def letter_table(source: Source) -> TableSpec:
-    """The table of a stream's dead letters."""
+    """Returns the table spec for a stream's dead letters."""
     table = dead_letter_table(source)
     return replace(table, schema=pa.schema([*table.schema, *COLUMNS])) if source.topic else table
 
@@ -52,7 +52,7 @@ def unpack(text: str) -> bytes:
 
 
 def raw_bytes(message: Mapping[str, Any]) -> dict[str, bytes]:
-    """The key, the value and the headers of a message in the log."""
+    """Decodes the key, value and headers of a Kafka message stored in the log."""
     return {name: unpack(message[name]) for name in RAW if name in message}
 
 

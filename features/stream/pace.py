@@ -1,4 +1,4 @@
-"""Decides when a stream worker with a backlog flushes."""
+"""Throttles flushes while a stream worker has a backlog."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ JOIN_DELAY = SECOND // 5
 
 
 class FlushThrottle:
-    """Delays the flushes of a worker with a backlog until ``every_s`` seconds after the last one.
+    """Limits a worker with a backlog to one flush every ``every_s`` seconds.
 
-    A flush packs each changed entity once, however often it has changed, so fewer flushes are
-    cheaper. Without a backlog a worker flushes at once.
+    A flush serializes each modified entity once, however many times it changed, so flushing less
+    often saves work. A worker without a backlog flushes immediately.
     """
 
     def __init__(self, every_s: float, timer: Callable[[], float] = time.monotonic) -> None:

@@ -1,8 +1,8 @@
-"""The stream processor: computes the heads of views from one log partition, and fills the lake.
+"""Computes view heads from one log partition and writes its events to the lake.
 
-Its state at an offset depends only on the log before it and on the code. A flush writes to the
-online store first and to the checkpoint, with the offset, last. After a crash, the processor
-replays the log from the checkpoint and writes the same bytes again.
+The processor's state is a deterministic function of the log. A flush writes to the online store
+first, then saves the state and offset to the checkpoint. After a crash, the processor replays the
+log from the checkpoint and produces identical writes.
 """
 
 from __future__ import annotations
@@ -44,18 +44,19 @@ from tondo.features.stream.screen import Block, EventClassifier
 from tondo.features.stream.snapshots import Snapshots
 
 STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
-"""Errors that are not caused by an event: the same call may succeed later."""
+"""Infrastructure errors, which are not caused by a bad event and can be retried."""
 
 _log = logging.getLogger("tondo.stream")
 
 
 class StreamProcessor:
-    """Processes one partition of a source's stream; each partition may have only one processor.
+    """Processes one partition of a source's stream. Run only one processor per partition.
 
-    ``views`` are those that read the source; ``future_tolerance`` is in µs. ``open_log`` opens the
-    logs of other sources, whose features the events are joined with. After a storage error
-    it continues from its checkpoint. Raises DefinitionError for a source that cannot be streamed,
-    and the errors of log, checkpoint, store and lake.
+    ``views`` lists the views that read the source. ``future_tolerance`` is in µs. ``open_log``
+    opens the logs of joined sources.
+
+    Raises DefinitionError if the source cannot be streamed. Storage errors propagate, and the next
+    call resumes from the checkpoint.
     """
 
     def __init__(
@@ -108,13 +109,13 @@ class StreamProcessor:
 
     @property
     def offset(self) -> int:
-        """The offset before which every event has been read."""
+        """The offset of the next event to read."""
         return self._tally.offset
 
     def step(self, limit: int = BLOCK, before: int = FOREVER) -> int:
-        """Reads at most ``limit`` more events, and returns how many there were.
+        """Processes up to ``limit`` events and returns the number processed.
 
-        It leaves events that were appended at ``before`` (UTC µs) or later for another step.
+        Events appended at or after ``before`` (UTC µs) are deferred to a later step.
         """
         self._recover()
         events = self._log.read(self._partition, self.offset, limit)
@@ -131,9 +132,10 @@ class StreamProcessor:
         return len(events)
 
     def flush(self, through: int | None = None) -> None:
-        """Writes everything that was read to the online store, and saves the checkpoint.
+        """Writes pending updates to the online store and saves the checkpoint.
 
-        ``through``: all events that are available before it (UTC µs) have been read.
+        ``through`` is a watermark in UTC µs: the caller guarantees that all earlier events have
+        been read.
         """
         self._recover()
         end = self.offset
@@ -142,9 +144,9 @@ class StreamProcessor:
             self._flush(through)
 
     def catch_up(self, offset: int, through: int) -> int:
-        """Reads every event before an offset, flushes, and returns the offset that it has reached.
+        """Processes all events before ``offset``, flushes, and returns the current offset.
 
-        Raises NotFound if the log does not have them.
+        Raises NotFound if the log does not contain those events.
         """
         self._recover()
         while self.offset < offset:
@@ -157,7 +159,7 @@ class StreamProcessor:
         return self.offset
 
     def land(self) -> int:
-        """Writes what was read to the lake, and returns the number of new rows in the table."""
+        """Writes the processed events to the lake and returns the number of rows added."""
         self.flush()
         if len(self._quarantined) > self._quarantined_in_snapshot:
             # A processor on another node must not count events that are dead letters in the lake.
@@ -170,9 +172,9 @@ class StreamProcessor:
         return rows
 
     def start_head(self, version: Version) -> None:
-        """Builds a version's head from the events since its cut, unless the head exists.
+        """Builds a version's head from the events since its cutoff, unless the head exists.
 
-        Raises NotFound for a view that this processor does not have.
+        Raises NotFound if this processor does not compute the version's view.
         """
         if version.view not in self._algebras:
             raise NotFound(
@@ -186,13 +188,13 @@ class StreamProcessor:
         self.flush()
 
     def backlog(self) -> int:
-        """The number of events in the log that were not read yet."""
+        """Returns the number of unread events in the partition."""
         return max(0, self._log.end(self._partition) - self.offset)
 
     def snapshot(self) -> int:
-        """Stores a copy of the checkpoint where other nodes can read it, and returns its offset.
+        """Copies the checkpoint to shared storage and returns the copy's offset.
 
-        Another thread may call it at any time, except during ``close``.
+        Safe to call from another thread, except during ``close``.
         """
         return 0 if self._snapshots is None else self._snapshots.take(self._checkpoint)
 
@@ -258,8 +260,8 @@ class StreamProcessor:
     def _generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
         algebra, excluded = self._algebras[version.view], self._tail_ids(version)
-        joining = self._joins.of(algebra, version, progress.joined)
-        return Generation(progress, algebra, self._checkpoint, excluded, joining)
+        joiner = self._joins.of(algebra, version, progress.joined)
+        return Generation(progress, algebra, self._checkpoint, excluded, joiner)
 
     def _restore(self, progress: GenerationProgress) -> Generation | None:
         """Restores a saved generation, or returns None if it must be rebuilt."""
@@ -278,7 +280,7 @@ class StreamProcessor:
             self._invalidate(error)
             raise
         except Exception as error:
-            _log.warning("an event of %s cannot be computed", self._partition_name, exc_info=error)
+            _log.warning("failed to process an event in %s", self._partition_name, exc_info=error)
             self._load()
             return False
         return True
@@ -318,7 +320,7 @@ class StreamProcessor:
             return None
 
     def _process_one_by_one(self, end: int) -> None:
-        """Reads up to an offset, event by event; those that cannot be computed become malformed."""
+        """Processes events individually up to ``end``, quarantining failures as malformed."""
         try:
             while self.offset < end:
                 limit = min(BLOCK, end - self.offset)
@@ -341,8 +343,8 @@ class StreamProcessor:
                 error
             )
             block, states = self._classify([event]), []
-        for generation, new, events in states:
-            generation.put(new, events)
+        for generation, new_states, events in states:
+            generation.put(new_states, events)
         self._tally.add(block)
 
     def _try_event(self, block: Block) -> list[tuple[Generation, Any, Any]]:
@@ -355,15 +357,15 @@ class StreamProcessor:
                 events = self._select_events(generation, block, accepted)
                 if events is None:
                     continue
-                new = generation.try_rows(list(algebra.rows(events)))
-                states.append((generation, new, events))
+                new_states = generation.try_rows(list(algebra.rows(events)))
+                states.append((generation, new_states, events))
         return states
 
     def _generations_for(self, view: str) -> list[Generation]:
         return [g for version, g in self._generations.items() if version.view == view]
 
     def _classify(self, events: Sequence[Event]) -> Block:
-        """Assigns an outcome to each event, detecting duplicates too."""
+        """Assigns an outcome to each event and marks duplicates."""
         block = self._screen(events)
         if not self._source.id_columns:
             return block
@@ -383,10 +385,10 @@ class StreamProcessor:
         if self._saved == (self.offset, meta):
             self._oldest_flushed = None
             return
-        # Pack all states first: if one cannot be packed, no head may have been written.
-        settled = [(generation, *generation.settled()) for generation in generations]
+        # Serialize all states first, so that a serialization error cannot cause a partial write.
+        pending_writes = [(generation, *generation.settled()) for generation in generations]
         changes: dict[str, Any] = {}
-        for generation, cells, states in settled:
+        for generation, cells, states in pending_writes:
             head = generation.head(self.offset)
             self._store.write_head(generation.version, self._partition, cells, head)
             changes |= states
@@ -402,7 +404,7 @@ class StreamProcessor:
         self._drop_unused_spaces()
 
     def _reconcile(self) -> None:
-        """Creates heads for published versions, and removes those of versions that are gone."""
+        """Builds heads for newly published versions and drops the heads of retired versions."""
         for view in self._algebras:
             published = self._store.versions(view)
             for generation in self._generations_for(view):
@@ -415,29 +417,34 @@ class StreamProcessor:
                     self._build_if_possible(version)
 
     def _build_if_possible(self, version: Version) -> None:
-        """Builds a head; a failure does not affect other heads, and a permanent one is recorded."""
+        """Builds a head and logs any failure. Permanent failures are not retried."""
         try:
             self._generations[version] = self._build_head(version)
         except TondoError as error:
             if not isinstance(error, Unavailable):
                 self._unbuildable.add(version)
-            _log.error("no head for %s, version %s", version.view, version.number, exc_info=error)
+            _log.error(
+                "cannot build the head for view %s, version %s",
+                version.view,
+                version.number,
+                exc_info=error,
+            )
 
     def _build_head(self, version: Version) -> Generation:
         # States left by an earlier attempt at the same version must not be counted again.
         for space in self._checkpoint.spaces():
             if belongs_to(space, version):
                 self._checkpoint.drop(space)
-        joined = self._joins.begin(self._algebras[version.view], version)
-        first = first_retained_offset(self._log, self._partition)
-        removed = partial(
-            removed_blocks, self._lake, self._source, self._partition, version.cut, first
+        join_positions = self._joins.begin(self._algebras[version.view], version)
+        first_offset = first_retained_offset(self._log, self._partition)
+        read_expired = partial(
+            removed_blocks, self._lake, self._source, self._partition, version.cut, first_offset
         )
         start = self._log.offset_at(self._partition, version.cut)
-        new = partial(
-            self._generation, GenerationProgress(version, None, version.cut, joined=joined)
+        create_generation = partial(
+            self._generation, GenerationProgress(version, None, version.cut, joined=join_positions)
         )
-        return self._replay.head(version.view, new, start, self.offset, removed)
+        return self._replay.head(version.view, create_generation, start, self.offset, read_expired)
 
     def _drop_failed_attempts(self, version: Version) -> None:
         """Drops the generations of failed attempts at the same version number."""
@@ -447,17 +454,19 @@ class StreamProcessor:
 
     def _drop_unused_spaces(self) -> None:
         """Removes the states of generations that no longer exist."""
-        used = {
+        live_spaces = {
             IDS,
             metadata.QUARANTINE,
             metadata.SKIPPED_SPACE,
             *(space for g in self._generations.values() for space in g.spaces),
         }
         for space in self._checkpoint.spaces():
-            if space not in used:
+            if space not in live_spaces:
                 self._checkpoint.drop(space)
         self._tail_ids.keep(set(self._generations))
 
 
 def _no_log(source: Source) -> NoReturn:
-    raise NotFound(f"the log of {source.name} is not open", "Open the processor with open_log=.")
+    raise NotFound(
+        f"the log for source {source.name} is not open", "Pass open_log= to StreamProcessor."
+    )

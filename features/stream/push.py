@@ -1,6 +1,6 @@
 """Validates and appends pushed events. One invalid event rejects the whole request.
 
-The stream's processor accepts every event that passes here, unless it is late or repeats an id.
+The stream processor accepts every validated event unless it is late or has a duplicate id.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tondo.features.values.naming import did_you_mean
 
 MAX_EVENTS = 10_000
 EVENTS_KEY = "events"
-"""The key of a list of events in a JSON body; any other object is one event."""
+"""The JSON key that wraps a list of events. Any other object is treated as one event."""
 _FORMAT_HINT = (
     f'Send one event as an object, or several as {{"{EVENTS_KEY}": [{{…}}, …]}} or as NDJSON.'
 )
@@ -35,16 +35,17 @@ _PendingAppend = tuple[Rows, "Future[int]"]
 
 
 def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
-    """Parses a request body: a JSON object, a list of objects, or NDJSON if ``lines``.
+    """Parses a request body: a JSON object, a list of objects, or NDJSON if ``lines`` is set.
 
-    Raises BadInput, naming the row, for anything else, for no events, and for more than MAX_EVENTS.
+    Raises BadInput if the body is malformed, is empty or contains more than MAX_EVENTS events.
     """
     events = list(_parse_ndjson(body)) if lines else _parse_json_body(body)
     if not events:
         raise BadInput("the request body has no events", _FORMAT_HINT)
     if len(events) > MAX_EVENTS:
         raise BadInput(
-            f"too many events in one request: {len(events)}", f"Send at most {MAX_EVENTS:,}."
+            f"too many events in one request: {len(events)}",
+            f"Send at most {MAX_EVENTS:,} events per request.",
         )
     for number, event in enumerate(events, 1):
         if type(event) is not dict:
@@ -97,16 +98,16 @@ def _parse_ndjson(body: bytes) -> Iterator[Any]:
             yield _parse(line, f"line {number}")
 
 
-def _parse(text: bytes, position: str) -> Any:
+def _parse(text: bytes, location: str) -> Any:
     """Parses JSON. Raises BadInput if it is invalid or has a duplicate key."""
     try:
         value = parse_json(text)
-        repeated = repeated_keys(text) if may_repeat_keys(text, value) else []
+        duplicate_keys = repeated_keys(text) if may_repeat_keys(text, value) else []
     except (JSONDecodeError, RecursionError) as error:
-        raise BadInput(f"{position} is not JSON: {error}", _FORMAT_HINT) from None
-    if repeated:
+        raise BadInput(f"{location} is not JSON: {error}", _FORMAT_HINT) from None
+    if duplicate_keys:
         raise BadInput(
-            f"{position} has an object with two values for {repeated[0]!r}",
+            f"{location} contains the duplicate key {duplicate_keys[0]!r}",
             "Remove the duplicate key. To send several events, use one object per event.",
         )
     return value
@@ -130,24 +131,24 @@ def _check_times(source: Source, rows: pa.Table, latest: int) -> None:
 
 
 class SharedAppender:
-    """Appends to one partition for any number of threads; the rows of a call stay together.
+    """Batches concurrent appends to one partition (group commit).
 
-    A durable write takes a few milliseconds whatever its size, so calls that arrive during an
-    append share the next one.
+    A durable write takes a few milliseconds regardless of size, so calls that arrive during a write
+    are combined into the next write. Each call's rows remain contiguous.
     """
 
-    def __init__(self, log: EventLog, partition: int, patience_s: float) -> None:
+    def __init__(self, log: EventLog, partition: int, timeout_s: float) -> None:
         self._log, self._partition = log, partition
-        self._timeout_s = patience_s
+        self._timeout_s = timeout_s
         self._waiting: list[_PendingAppend] = []
         self._mutex = threading.Lock()
         self._append_lock = threading.Lock()
 
     def append(self, rows: Rows) -> int:
-        """Adds rows in their order and returns the offset of the first, once all are durable.
+        """Durably appends rows in order and returns the first row's offset.
 
-        Raises the errors of the log, and Unavailable, with nothing appended, if earlier appends
-        take longer than ``patience_s``.
+        Raises Unavailable, without appending, if the wait for earlier appends times out. Errors
+        from the log propagate.
         """
         future: Future[int] = Future()
         with self._mutex:
@@ -164,9 +165,9 @@ class SharedAppender:
     def _cancel(self, future: Future[int]) -> bool:
         """Removes the rows from the queue; returns False if they are already being appended."""
         with self._mutex:
-            before = len(self._waiting)
-            self._waiting = [waiting for waiting in self._waiting if waiting[1] is not future]
-            return len(self._waiting) < before
+            queue_length = len(self._waiting)
+            self._waiting = [call for call in self._waiting if call[1] is not future]
+            return len(self._waiting) < queue_length
 
     def _append_waiting(self) -> None:
         with self._mutex:

@@ -1,4 +1,4 @@
-"""Builds a head from the log, from a version's cut up to the processor's offset."""
+"""Builds a head by replaying the log from a version's cutoff to the processor's offset."""
 
 from __future__ import annotations
 
@@ -24,49 +24,53 @@ _log = logging.getLogger("tondo.stream")
 
 
 class Replay:
-    """Fills heads with events that were already read; each processor has one.
+    """Backfills new heads with the events that a processor has already read.
 
-    ``storage`` are errors that are not caused by an event; they are raised.
+    The given storage error types are re-raised instead of being blamed on an event.
     """
 
     def __init__(
         self,
         checkpoint: Checkpoint,
         attempts: AttemptFile,
-        judge: BlockReader,
-        storage: tuple[type[BaseException], ...],
+        read_block: BlockReader,
+        storage_errors: tuple[type[BaseException], ...],
     ) -> None:
         self._checkpoint = checkpoint
         self._attempts = attempts
-        self._judge = judge
-        self._storage = storage
+        self._judge = read_block
+        self._storage = storage_errors
 
     def head(
         self,
         view: str,
-        new: Callable[[], Generation],
+        create_generation: Callable[[], Generation],
         start: int,
         end: int,
-        removed: Callable[[int], Iterator[Block]],
+        read_expired: Callable[[int], Iterator[Block]],
     ) -> Generation:
-        """A new generation of a view with its events from ``start`` up to ``end``.
+        """Builds a view's generation from the events with offsets in [start, end).
 
-        Events that cannot be computed are left out of the head. They stay in the lake, because they
-        were accepted before this view existed. ``removed`` returns the generation's events that the
-        log no longer has, in blocks of limited size.
+        Events that fail to compute are skipped. They remain in the lake because they were accepted
+        before the view existed. ``read_expired`` takes a block size and yields the events that have
+        expired from the log.
         """
         skipped = load_skipped_offsets(self._checkpoint, view)
         is_suspect = start < self._attempts.suspect_until(view)
         self._attempts.begin(end, view)
 
         def blocks(limit: int) -> Iterator[Block]:
-            lost = {offset for offset in skipped if offset < start}
-            earlier = (b for b in removed(1 if lost else limit) if b.end - 1 not in lost)
-            return chain(earlier, self._blocks(start, end, limit, skipped))
+            expired_skips = {offset for offset in skipped if offset < start}
+            expired_blocks = (
+                b
+                for b in read_expired(1 if expired_skips else limit)
+                if b.end - 1 not in expired_skips
+            )
+            return chain(expired_blocks, self._blocks(start, end, limit, skipped))
 
-        generation = None if is_suspect else self._fill(new(), blocks(BLOCK))
+        generation = None if is_suspect else self._fill(create_generation(), blocks(BLOCK))
         if generation is None:
-            generation = self._fill_one_by_one(new(), blocks(1))
+            generation = self._fill_one_by_one(create_generation(), blocks(1))
         self._attempts.clear(view)
         self._attempts.begin(end)
         return generation
@@ -120,21 +124,22 @@ def failure_reason(error: Exception) -> str:
 def removed_blocks(
     lake: Lake, source: Source, partition: int, since: int, first: int, limit: int
 ) -> Iterator[Block]:
-    """Accepted events from before offset ``first``, available at ``since`` (UTC µs) or later.
+    """Yields accepted events from the lake that have expired from the log.
 
-    They come in the order of the log, at most ``limit`` in a block. Memory holds all of them.
+    Selects events with offsets below ``first`` that became available at or after ``since`` (UTC
+    µs). All matches are loaded into memory, then yielded in log order in blocks of up to ``limit``.
     """
     if first == 0 or source.table not in lake.tables():
         return
     columns = [*source.columns, PARTITION, OFFSET]
-    where = [
+    conditions = [
         Condition(PARTITION, "==", partition),
         Condition(OFFSET, "<", first),
         Condition(source.available_at, ">=", since),
     ]
-    removed = lake.scan(source.table, columns=columns, where=where).sort_by(OFFSET)
-    for start in range(0, removed.num_rows, limit):
-        events = removed.slice(start, limit)
+    expired_events = lake.scan(source.table, columns=columns, where=conditions).sort_by(OFFSET)
+    for start in range(0, expired_events.num_rows, limit):
+        events = expired_events.slice(start, limit)
         outcomes = np.full(events.num_rows, ACCEPTED, dtype=np.int8)
         end = events.column(OFFSET)[-1].as_py() + 1
         newest = int(micros(events.column(source.available_at))[-1])

@@ -1,7 +1,7 @@
-"""Rows as bytes: JSON with an escape for NaN and the infinities, which JSON does not have.
+"""Serializes rows as JSON, escaping NaN and infinity.
 
-A float that is not finite is written as ``{"": "nan"}``; a dictionary that looks like that itself
-is wrapped once more. A flag marks rows with such values, so that others cost nothing.
+A non-finite float is encoded as, for example, ``{"": "nan"}``. A real dictionary of that shape is
+wrapped again to avoid ambiguity. A flag marks escaped rows, so other rows decode without overhead.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import as_list
 
 PackedRow = tuple[bytes, bool]
-"""A row as JSON, and whether it has escapes."""
+"""A JSON-encoded row and a flag that is true if it contains escaped values."""
 
 _ATOMS = frozenset({int, str, bool, type(None)})
 _HINT = (
-    "Use strings as names, and None, booleans, 64-bit integers, floats, strings, or lists and "
-    "dictionaries of them as values. Times are UTC µs."
+    "Keys must be strings. Values must be None, booleans, 64-bit integers, floats, strings, "
+    "lists or dictionaries. Pass timestamps as UTC µs."
 )
 
 
@@ -34,7 +34,7 @@ def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[PackedRow]:
 
 
 def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
-    """Typed rows as the log stores them: times are µs."""
+    """Converts an Arrow table to log rows, with timestamps as UTC µs."""
     columns = [
         as_list(pc.cast(column, pa.int64()) if pa.types.is_timestamp(column.type) else column)
         for column in rows.columns
@@ -75,7 +75,7 @@ def _is_plain(value: Any) -> bool:
 
 
 def _escape(value: Any) -> Any:
-    """The value with escapes. Raises TypeError for a value that could not be restored."""
+    """Recursively escapes a value. Raises TypeError for a type that cannot round-trip."""
     kind = type(value)
     if kind is float:
         return value if isfinite(value) else {"": str(value)}
@@ -86,7 +86,7 @@ def _escape(value: Any) -> Any:
         return {"": inner} if inner.keys() == {""} else inner
     if kind in _ATOMS:
         return value
-    raise TypeError(f"it has a value of type {kind.__name__}")
+    raise TypeError(f"unsupported value of type {kind.__name__}")
 
 
 def _unescape(value: Any) -> Any:

@@ -1,8 +1,7 @@
-"""Types the events of a log and decides which are accepted, each independently of all others.
+"""Converts log events to their declared types and classifies each event independently.
 
-An event becomes available when it is appended: its source's available_at column is set to that
-time. So no event of a partition becomes available before an earlier one. Events that claim to
-become available much later are refused.
+The source's available_at column is set to the append time, so it never decreases within a
+partition. Events whose declared available_at is too far in the future are rejected.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from tondo.features.stream.message_letters import MESSAGE, with_messages
 from tondo.features.values.dtypes import DType, element_of, to_arrow
 
 OUTCOMES = ("accepted", "late", "malformed", "refused", "duplicates", "erased")
-"""The possible outcomes of an event; each event that is read has exactly one."""
+"""The mutually exclusive outcomes of classifying an event."""
 ACCEPTED, LATE, MALFORMED, REFUSED, DUPLICATE, ERASED = range(len(OUTCOMES))
 _NO_EVENT = len(OUTCOMES)
 
@@ -43,13 +42,17 @@ _MAX_REASON_CHARS = 200
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Events in the order of the log, with the outcome of each.
+    """A batch of classified events in log order.
 
-    ``events`` has the source's columns and each event's position in the log. ``outcomes`` are
-    indexes into OUTCOMES, ``reasons`` are by row. ``end`` is the offset after the last event,
-    ``newest`` is when it was appended, UTC µs. ``ids`` are digests of event ids; None if unknown.
-    ``originals`` has, for the row of each duplicate, the offset of the first event with its id.
-    ``messages`` has what dead letters keep of their messages, by row; None without a topic.
+    Attributes:
+        events: The source's columns, plus each event's partition and offset.
+        outcomes: Each event's outcome, as an index into OUTCOMES.
+        reasons: Dead letter reasons, by row index.
+        end: The offset after the last event.
+        newest: The last event's append timestamp, in UTC µs.
+        ids: The event id digests, or None if unknown.
+        originals: The offset of each duplicate's original event, by row index.
+        messages: The dead letters' Kafka messages by row index, or None without a topic.
     """
 
     events: pa.Table
@@ -72,18 +75,18 @@ class Block:
         return None if self.ids is None else list(compress(self.ids, self.outcomes == ACCEPTED))
 
     def letters(self, stream: str, conflicts: Mapping[int, str] | None = None) -> pa.Table:
-        """The dead letters with their reasons; ``stream`` is used in place of a file name.
+        """Returns the block's dead letters, with ``stream`` in the file name column.
 
-        Accepted events that are not as expected are among them, and so are the duplicates that have
-        a reason in ``conflicts``, by row.
+        Includes accepted events that violate an expectation, and the duplicates in ``conflicts``,
+        which maps row indexes to reasons.
         """
         conflicts = conflicts or {}
-        dead = np.isin(self.outcomes, (LATE, MALFORMED, REFUSED))
+        is_dead_letter = np.isin(self.outcomes, (LATE, MALFORMED, REFUSED))
         flagged_rows = [row for row in self.reasons if self.outcomes[row] == ACCEPTED]
-        dead[[*flagged_rows, *conflicts]] = True
-        rows = np.flatnonzero(dead).tolist()
+        is_dead_letter[[*flagged_rows, *conflicts]] = True
+        rows = np.flatnonzero(is_dead_letter).tolist()
         reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
-        letters = self._filter(dead).append_column(REASON, pa.array(reasons, pa.string()))
+        letters = self._filter(is_dead_letter).append_column(REASON, pa.array(reasons, pa.string()))
         letters = letters.append_column(FILE, pa.repeat(stream, letters.num_rows))
         if self.messages is None:
             return letters
@@ -91,15 +94,15 @@ class Block:
 
     @property
     def rejected_after_copy(self) -> int:
-        """How many rows are rejected although a topic's feed counted them as events."""
+        """The number of rows that the topic feed accepted but the processor rejected."""
         if self.messages is None:
             return 0
         return int(np.isin(self.outcomes, (LATE, MALFORMED, REFUSED)).sum()) - len(self.messages)
 
     def counts(self) -> dict[str, int]:
-        """The number of events by outcome."""
-        counted = np.bincount(self.outcomes, minlength=len(OUTCOMES)).tolist()
-        return dict(zip(OUTCOMES, counted, strict=False))
+        """Returns the number of events per outcome."""
+        counts = np.bincount(self.outcomes, minlength=len(OUTCOMES)).tolist()
+        return dict(zip(OUTCOMES, counts, strict=False))
 
     def _filter(self, mask: npt.NDArray[np.bool_]) -> pa.Table:
         return self.events if mask.all() else self.events.filter(pa.array(mask))
@@ -114,10 +117,11 @@ OUTCOME = "__outcome"
 
 
 class EventClassifier:
-    """Decides the outcome of a source's events. ``tolerance`` is in µs.
+    """Classifies a source's events as accepted, late, malformed, refused or erased.
 
-    ``quarantined`` has, by offset, the reasons of events that could not be computed; these count as
-    malformed. Raises DefinitionError for a source that cannot be streamed.
+    ``tolerance`` is how far in the future available_at may be, in µs. ``quarantined`` maps the
+    offsets of failed events to reasons; these events count as malformed. Raises DefinitionError if
+    the source has no stream.
     """
 
     def __init__(
@@ -129,7 +133,10 @@ class EventClassifier:
         quarantined: Mapping[int, str],
     ) -> None:
         if source.stream is None:
-            raise DefinitionError(f"source {source.name!r} has no stream", "Declare stream='…'.")
+            raise DefinitionError(
+                f"source {source.name!r} has no stream",
+                "Add stream='…' to the source's definition.",
+            )
         self._source = source
         self._partition = partition
         self._tolerance = tolerance
@@ -148,15 +155,15 @@ class EventClassifier:
             name: _convert_column(name, [row.get(name) for row in rows], dtype, reasons)
             for name, dtype in self._columns.items()
         }
-        appended = np.array([event.appended_at for event in events], dtype=np.int64)
-        outcomes = self._classify(columns, appended, reasons)
+        append_times = np.array([event.appended_at for event in events], dtype=np.int64)
+        outcomes = self._classify(columns, append_times, reasons)
         outcomes[[row for row, event in enumerate(events) if event.row is NO_ROW]] = ERASED
         outcomes[[row for row, event in enumerate(events) if POSITIONS in event.row]] = _NO_EVENT
         messages = {row: rows[row][MESSAGE] for row in reasons if MESSAGE in rows[row]}
         outcomes[[*messages]] = [rows[row].get(OUTCOME, MALFORMED) for row in messages]
-        refused = outcomes == REFUSED
+        is_refused = outcomes == REFUSED
         available = columns[self._source.available_at]
-        columns[self._source.available_at] = _available_times(available, appended, refused)
+        columns[self._source.available_at] = _available_times(available, append_times, is_refused)
         columns[PARTITION] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
         columns[OFFSET] = pa.array([event.offset for event in events], pa.int64())
         last = events[-1]
@@ -172,26 +179,28 @@ class EventClassifier:
     def _classify(
         self,
         columns: Mapping[str, pa.Array],
-        appended: npt.NDArray[np.int64],
+        append_times: npt.NDArray[np.int64],
         reasons: dict[int, str],
     ) -> Outcomes:
-        """The outcome of each event; adds the reasons to ``reasons``."""
+        """Returns each event's outcome and records dead letter reasons in ``reasons``."""
         source = self._source
         times, has_time = _micros(columns[source.event_time])
-        declared, is_declared = _micros(columns[source.available_at])
+        declared_times, is_declared = _micros(columns[source.available_at])
         for row in np.flatnonzero(~has_time).tolist():
             reasons.setdefault(row, f"no {source.event_time}")
-        outcomes = np.zeros(len(appended), dtype=np.int8)
+        outcomes = np.zeros(len(append_times), dtype=np.int8)
         outcomes[list(reasons)] = MALFORMED
-        early = is_declared & (declared > appended + self._tolerance) & (outcomes == ACCEPTED)
-        outcomes[early] = REFUSED
-        too_soon = future_event_reason(source, self._tolerance)
-        reasons |= dict.fromkeys(np.flatnonzero(early).tolist(), too_soon)
+        is_future = (
+            is_declared & (declared_times > append_times + self._tolerance) & (outcomes == ACCEPTED)
+        )
+        outcomes[is_future] = REFUSED
+        future_reason = future_event_reason(source, self._tolerance)
+        reasons |= dict.fromkeys(np.flatnonzero(is_future).tolist(), future_reason)
         if source.lateness is not None:
-            late = (appended - times > source.lateness) & (outcomes == ACCEPTED)
-            outcomes[late] = LATE
+            is_late = (append_times - times > source.lateness) & (outcomes == ACCEPTED)
+            outcomes[is_late] = LATE
             reason = f"known more than {duration(source.lateness)} after {source.event_time}"
-            reasons |= dict.fromkeys(np.flatnonzero(late).tolist(), reason)
+            reasons |= dict.fromkeys(np.flatnonzero(is_late).tolist(), reason)
         for row, reason in source.unexpected(columns).items():
             if outcomes[row] == ACCEPTED:
                 reasons[row] = reason
@@ -202,12 +211,12 @@ class EventClassifier:
 def _convert_column(
     name: str, values: list[Any], dtype: DType, reasons: dict[int, str]
 ) -> pa.Array:
-    """A column in its declared type. Values of other types become null and add to ``reasons``."""
+    """Converts values to ``dtype``. Invalid values become null and are noted in ``reasons``."""
     if set(map(type, values)) <= {_NULL, _EXACT.get(dtype, _NULL)}:
         try:
             return _to_array(values, dtype)
         except (pa.ArrowInvalid, OverflowError, UnicodeEncodeError):
-            pass  # one value does not fit; it is found below
+            pass  # the loop below finds the invalid values
     valid_values = list(values)
     for row, value in enumerate(values):
         try:
@@ -229,12 +238,12 @@ def _to_array(values: list[Any], dtype: DType) -> pa.Array:
 
 
 def _validate_value(name: str, value: Any, dtype: DType) -> Any:
-    checked = validate_value(name, value, dtype)
+    valid_value = validate_value(name, value, dtype)
     if dtype in ("time", "str"):
-        _to_array([checked], dtype)
-    elif checked and dtype in ("list<time>", "list<str>"):
-        _to_array(checked, element_of(dtype))
-    return checked
+        _to_array([valid_value], dtype)
+    elif valid_value and dtype in ("list<time>", "list<str>"):
+        _to_array(valid_value, element_of(dtype))
+    return valid_value
 
 
 def truncate_reason(text: str) -> str:
@@ -243,7 +252,7 @@ def truncate_reason(text: str) -> str:
 
 
 def _micros(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_]]:
-    """A time column as µs (0 for null), and a mask of the values that are not null."""
+    """Returns a timestamp column's values in µs (0 for null) and its validity mask."""
     is_valid = np.asarray(column.is_valid().to_numpy(zero_copy_only=False))
     values = column.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
     return np.asarray(values), is_valid
@@ -252,6 +261,6 @@ def _micros(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.boo
 def _available_times(
     declared: pa.Array, appended: npt.NDArray[np.int64], refused: npt.NDArray[np.bool_]
 ) -> pa.Array:
-    """When each event became available: at its append. Refused events keep their own time."""
+    """Returns each event's append time, or its declared available_at if it was refused."""
     append_times = pa.array(appended, pa.int64()).cast(to_arrow("time"))
     return pc.if_else(pa.array(refused), declared, append_times) if refused.any() else append_times

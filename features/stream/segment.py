@@ -1,4 +1,4 @@
-"""One file of an event log: a mark, then records.
+"""The event log's segment file format: a header (the mark) followed by records.
 
 ::
 
@@ -36,7 +36,7 @@ _MARK = struct.Struct("<8sqqq")
 _RECORD = struct.Struct("<IIqB")
 _CHECKSUM = struct.Struct("<I")
 _ESCAPED, _LAST, _ERASED = 1, 2, 4
-_CHUNK_BYTES = (1 << 16, 1 << 20)  # the first, so that a small read is cheap, and the largest
+_CHUNK_BYTES = (1 << 16, 1 << 20)  # initial and maximum size, so small reads stay cheap
 _STRIDE_BYTES = 1 << 16
 _TRIES = 1_000
 _RESTORE = "Restore the file from a backup. No event was skipped."
@@ -51,7 +51,7 @@ class SegmentPosition(NamedTuple):
 
 
 class SegmentRecord(NamedTuple):
-    """One record as read; ``end`` is the byte after it."""
+    """A record read from a segment. ``end`` is its exclusive end position in bytes."""
 
     offset: int
     appended_at: int
@@ -61,7 +61,7 @@ class SegmentRecord(NamedTuple):
 
     @property
     def last(self) -> bool:
-        """Whether it is the last record of an append."""
+        """Whether this record is the last in its append."""
         return self.flags & _LAST != 0
 
     @property
@@ -76,17 +76,17 @@ class SegmentRecord(NamedTuple):
 
 
 def segment_path(folder: Path, first: int) -> Path:
-    """The path of the segment that begins with this offset."""
+    """Returns the path of the segment that starts at the offset ``first``."""
     return folder / f"{first:020d}.log"
 
 
 def segment_paths(folder: Path) -> list[Path]:
-    """The segments of a partition, in order."""
+    """Returns a partition's segment paths, sorted by offset."""
     return sorted(folder.glob("[0-9]*.log"))
 
 
 def first_offset(path: Path) -> int:
-    """The offset of a segment's first event."""
+    """Returns a segment's first offset, parsed from its file name."""
     return int(path.stem)
 
 
@@ -99,13 +99,13 @@ def encode_mark(mark: SegmentPosition, first: int) -> bytes:
 def read_mark(fd: int, path: Path) -> SegmentPosition:
     """Returns the end of a segment's durable data. Raises DamagedData for an invalid mark."""
     first = first_offset(path)
-    for _ in range(_TRIES):  # a mark that is being written may be read in part
+    for _ in range(_TRIES):  # a concurrent write can cause a torn read
         data = os.pread(fd, _MARK.size + _CHECKSUM.size, 0)
         if len(data) == _MARK.size + _CHECKSUM.size:
             mark = SegmentPosition(*_MARK.unpack_from(data)[1:])
             if data == encode_mark(mark, first):
                 return mark
-    raise DamagedData(f"the mark at the beginning of {path} is damaged", _RESTORE)
+    raise DamagedData(f"the header mark in log segment {path} is damaged", _RESTORE)
 
 
 def encode_records(
@@ -113,19 +113,19 @@ def encode_records(
 ) -> tuple[bytes, SegmentPosition]:
     """Encodes one append at ``start``, and returns its bytes and end position."""
     parts: list[bytes] = []
-    final = len(rows) - 1
-    for number, (payload, escaped) in enumerate(rows):
-        flags = (_ESCAPED if escaped else 0) | (_LAST if number == final else 0)
+    last_index = len(rows) - 1
+    for index, (payload, escaped) in enumerate(rows):
+        flags = (_ESCAPED if escaped else 0) | (_LAST if index == last_index else 0)
         body = _RECORD.pack(0, len(payload), appended_at, flags)[4:] + payload
-        parts += (_CHECKSUM.pack(crc32(body, (start.offset + number) & 0xFFFFFFFF)), body)
+        parts += (_CHECKSUM.pack(crc32(body, (start.offset + index) & 0xFFFFFFFF)), body)
     data = b"".join(parts)
     return data, SegmentPosition(start.offset + len(rows), start.position + len(data), appended_at)
 
 
 def erased_record(record: SegmentRecord) -> tuple[int, bytes]:
-    """The position of a record, and the bytes that replace it when it is erased.
+    """Returns a record's byte position and the tombstone to overwrite it with.
 
-    The length does not change, so that no other record moves.
+    The tombstone has the same length as the record, so no other record moves.
     """
     flags = _ERASED | record.flags & _LAST
     blank = b"{}".ljust(len(record.payload))
@@ -157,7 +157,7 @@ def records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iterator[
 
 
 def _chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
-    """Bytes of the file: as many as requested, or more if their first record is longer."""
+    """Reads ``min_bytes`` bytes, or more if needed to complete the first record."""
     chunk = os.pread(fd, min_bytes, position)
     if len(chunk) < _RECORD.size:
         return chunk
@@ -190,7 +190,7 @@ class Segment:
             return read_mark(fd, self.path)
 
     def read(self, offset: int, limit: int) -> tuple[list[Event], SegmentPosition]:
-        """Up to ``limit`` events from an offset on, and the end of the segment."""
+        """Returns up to ``limit`` events starting at ``offset``, and the segment's end."""
         with self._open() as fd:
             end = read_mark(fd, self.path)
             events: list[Event] = []
@@ -206,16 +206,16 @@ class Segment:
             return events, end
 
     def offset_at(self, appended_at: int) -> int:
-        """The first offset of an event appended then or later, or the offset after the last."""
+        """Returns the first offset appended at or after a timestamp, or else the end offset."""
         with self._open() as fd:
             end = read_mark(fd, self.path)
             index = bisect_left(self._index, appended_at, key=lambda entry: entry.before) - 1
-            later = (
+            matching_offsets = (
                 record.offset
                 for record in self._walk(fd, self._index[max(index, 0)], end)
                 if record.appended_at >= appended_at
             )
-            return next(later, end.offset)
+            return next(matching_offsets, end.offset)
 
     def _before_offset(self, offset: int) -> SegmentPosition:
         index = bisect_right(self._index, offset, key=lambda entry: entry.offset) - 1

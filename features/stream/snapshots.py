@@ -1,9 +1,9 @@
-"""Copies of a partition's checkpoint that every node can read, so that the partition can move.
+"""Stores checkpoint snapshots in shared storage, so that a partition can move between nodes.
 
-A snapshot is the file of a checkpoint, stored under its digest. An empty record file has offset and
-digest as its name. The two latest snapshots are kept: if one is damaged, the other is used. The
-state depends only on the log before its offset, so any snapshot of the partition is correct, and an
-older one only means that more events are read again.
+Each snapshot is a content-addressed checkpoint file, indexed by an empty marker file named after
+its offset and digest. The two latest snapshots are retained in case one is damaged. The state is a
+deterministic function of the log, so any snapshot is safe to restore. An older snapshot just
+requires a longer replay.
 """
 
 from __future__ import annotations
@@ -34,18 +34,18 @@ _log = logging.getLogger("tondo.stream")
 
 
 class Artifacts(Protocol):
-    """Stores files of one partition under the digest of their content."""
+    """A content-addressed store for one partition's snapshot files."""
 
     def put(self, source: Path) -> str:
         """Stores a file durably and returns its digest."""
         ...
 
     def path(self, digest: str) -> Path:
-        """The path of the verified file. Raises NotFound or DamagedData."""
+        """Verifies a stored file and returns its path. Raises NotFound or DamagedData."""
         ...
 
     def keep_only(self, digests: Collection[str]) -> None:
-        """Removes all other files, and leftovers of a crash."""
+        """Deletes all files not listed in ``digests``, including partial files from crashes."""
         ...
 
 
@@ -72,7 +72,7 @@ class Snapshots:
         self._lock = threading.Lock()
 
     def offset(self) -> int:
-        """The offset of the latest snapshot; 0 if there is none."""
+        """Returns the latest snapshot's offset, or 0 if no snapshot exists."""
         return max((record.offset for record in self._records()), default=0)
 
     def take(self, checkpoint: Checkpoint) -> int:
@@ -81,21 +81,23 @@ class Snapshots:
             latest = self.offset()
             if checkpoint.offset() <= latest:
                 return latest
-            with checkpoint.copied() as copy:
-                with Checkpoint(copy) as copied:
-                    offset = copied.offset()
-                self._store(offset, copy / DATA)
+            with checkpoint.copied() as copy_folder:
+                with Checkpoint(copy_folder) as snapshot:
+                    offset = snapshot.offset()
+                self._store(offset, copy_folder / DATA)
             return offset
 
     def restore(self, path: Path, offset: int) -> bool:
-        """Replaces a checkpoint by the latest intact snapshot, if that is after ``offset``."""
+        """Restores the latest intact snapshot after ``offset``, and returns whether one exists."""
         for record in self._records():
             if record.offset <= offset:
                 break
             try:
                 source = self._artifacts.path(record.digest)
             except (DamagedData, NotFound) as error:
-                _log.error("cannot use the snapshot at %s of %s: %s", record.offset, path, error)
+                _log.error(
+                    "cannot restore the snapshot at offset %s to %s: %s", record.offset, path, error
+                )
                 continue
             with storage(path, "checkpoint"):
                 replace_checkpoint(path, source)
@@ -112,8 +114,8 @@ class Snapshots:
                 return
 
     def erase(self, unwanted: CellPredicate, traces: Sequence[bytes]) -> int:
-        """Removes cells from all snapshots as ``erase_cells`` does; returns how many there were."""
-        copy, cells, clean = self._folder / "copy", 0, []
+        """Applies ``erase_cells`` to every snapshot and returns the number of cells erased."""
+        copy, erased_count, clean_records = self._folder / "copy", 0, []
         with storage(self._folder, "snapshot store"):
             shutil.rmtree(copy, ignore_errors=True)
             for offset, digest in self._records():
@@ -122,26 +124,26 @@ class Snapshots:
                 except (DamagedData, NotFound):
                     continue
                 replace_checkpoint(copy, source)
-                cells += erase_cells(copy, unwanted, traces)
-                clean.append(_SnapshotRecord(offset, self._artifacts.put(copy / DATA)))
+                erased_count += erase_cells(copy, unwanted, traces)
+                clean_records.append(_SnapshotRecord(offset, self._artifacts.put(copy / DATA)))
                 shutil.rmtree(copy)
-            self._replace_records(clean)
-        return cells
+            self._replace_records(clean_records)
+        return erased_count
 
     def _store(self, offset: int, file: Path) -> None:
-        new = _SnapshotRecord(offset, self._artifacts.put(file))
+        record = _SnapshotRecord(offset, self._artifacts.put(file))
         with storage(self._folder, "snapshot store"):
-            self._replace_records(sorted({new, *self._records()}, reverse=True)[:_MAX_SNAPSHOTS])
+            self._replace_records(sorted({record, *self._records()}, reverse=True)[:_MAX_SNAPSHOTS])
 
     def _replace_records(self, records: Sequence[_SnapshotRecord]) -> None:
         """Replaces the stored records, then deletes files that are no longer referenced."""
-        former = [record.name for record in self._records()]
-        if records or former:
-            self._marks.keep([record.name for record in records], former)
+        old_names = [record.name for record in self._records()]
+        if records or old_names:
+            self._marks.keep([record.name for record in records], old_names)
             self._artifacts.keep_only([record.digest for record in records])
 
     def _records(self) -> list[_SnapshotRecord]:
-        """The existing records, the latest first."""
+        """Lists the snapshot records, newest first."""
         names = map(_RECORD.fullmatch, self._marks.names())
         return sorted((_SnapshotRecord(int(n[1]), n[2]) for n in names if n), reverse=True)
 
@@ -149,8 +151,8 @@ class Snapshots:
 def open_checkpoint(path: Path, snapshots: Snapshots) -> Checkpoint:
     """Opens a checkpoint, restoring it from a snapshot if it is stale, damaged or missing.
 
-    Events that are in neither are read from the log again. Raises the same errors as Checkpoint,
-    except for damage.
+    The processor replays any later events from the log. Raises Conflict if this process already has
+    the checkpoint open, and Unavailable on a storage failure.
     """
     try:
         checkpoint = Checkpoint(path)
@@ -176,7 +178,7 @@ class Marks(Protocol):
         ...
 
     def keep(self, names: Collection[str], former: Collection[str]) -> None:
-        """Adds names durably, then removes the ``former`` ones that are not among them."""
+        """Durably adds ``names``, then removes the entries of ``former`` not in ``names``."""
         ...
 
 

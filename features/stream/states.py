@@ -1,4 +1,4 @@
-"""The states of entities that a stream worker keeps between flushes, backed by its checkpoint."""
+"""A stream worker's in-memory cache of entity states, backed by its checkpoint."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class StateCache:
         return cells, states
 
     def saved(self) -> None:
-        """Records that the settled states are in the checkpoint."""
+        """Marks all states as saved, and clears the cache if it has grown too large."""
         self.touched.clear()
         if len(self._by_key) > CACHED_ENTITIES:
             self._by_key.clear()

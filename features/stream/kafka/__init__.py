@@ -1,4 +1,4 @@
-"""The event log as a Kafka topic."""
+"""A Kafka-backed event log."""
 
 from tondo.features.stream.kafka.connection import Access
 from tondo.features.stream.kafka.log import KafkaLog

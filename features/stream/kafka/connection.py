@@ -119,7 +119,7 @@ class KafkaConnection:
             "reconnect.backoff.ms": 20,
             "reconnect.backoff.max.ms": 500,
             "topic.metadata.refresh.interval.ms": 30_000,
-            # Otherwise a producer would create a removed topic again, empty.
+            # Otherwise a producer would recreate a deleted topic as an empty one.
             "allow.auto.create.topics": False,
             "logger": self,
             **self._access.settings(),
@@ -127,23 +127,23 @@ class KafkaConnection:
         }
 
     def deadline(self) -> Deadline:
-        """The deadline of a call that begins now."""
+        """Returns the deadline for a call that starts now."""
         return Deadline(self._timeout_s)
 
     @property
     def is_refused(self) -> bool:
-        """Whether a broker has refused this process since the last call began."""
+        """Whether a broker has rejected a connection since the latest call started."""
         return self._refusal is not None
 
-    def log(self, level: int, form: str, *parts: object) -> None:
+    def log(self, level: int, form: str, *args: object) -> None:
         """Handles a client's log message, whose last argument describes the event."""
-        text, now = _DURATION.sub("", str(parts[-1])), time.monotonic()
+        text, now = _DURATION.sub("", str(args[-1])), time.monotonic()
         if _hint(text):
             self._refusal = text
         if now - self._logged.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:
             self._logged = {t: at for t, at in self._logged.items() if now - at < _LOG_INTERVAL_S}
             self._logged[text] = now
-            _log.log(level, form, *parts)
+            _log.log(level, form, *args)
 
     @contextmanager
     def explained(self) -> Iterator[None]:
@@ -165,10 +165,10 @@ class Deadline:
 
     @property
     def left(self) -> float:
-        """The remaining seconds, at least 0.001: for Kafka, 0 means no limit or no attempt."""
+        """The remaining time in seconds. At least 0.001, because Kafka treats 0 specially."""
         return max(self._end - time.monotonic(), 0.001)
 
     @property
     def is_over(self) -> bool:
-        """Whether the time is up."""
+        """Whether the deadline has passed."""
         return time.monotonic() >= self._end

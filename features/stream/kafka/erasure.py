@@ -20,13 +20,13 @@ from tondo.features.stream.kafka.topic import (
 from tondo.features.stream.kafka.writer import PartitionWriter
 from tondo.features.stream.log import NEVER
 
-_CHUNK = 256  # the events of a transaction, whose rows are all in memory
+_CHUNK = 256  # events per transaction, all held in memory
 
 Offsets = Mapping[int, Collection[int]]
 
 
 class TopicErasure:
-    """Erases events from a log's topic. Every method raises Unavailable."""
+    """Erases events from a log's topic. Methods raise Unavailable on broker failures."""
 
     def __init__(self, connection: KafkaConnection, log: str, topic: str, row_bytes: int) -> None:
         self._connection = connection
@@ -47,21 +47,24 @@ class TopicErasure:
         self,
         readers: Sequence[KafkaPartition],
         writers: Sequence[PartitionWriter],
-        unwanted: Offsets,
+        offsets_to_erase: Offsets,
     ) -> str:
-        """Moves the log to a new topic and returns its name. Raises Conflict if others append."""
+        """Copies the log to a new topic, erasing the given events, and returns the topic name.
+
+        Raises Conflict if another process appends during the copy.
+        """
         for writer in writers:
-            writer.settle()  # earlier writers can no longer append
+            writer.settle()  # fences off previous writers
         ends = [reader.end().offset for reader in readers]
         with translate_kafka_errors(f"the topic {self._topic}"):
             topic = create_next_topic(
                 self._admin, self._log, self._topic, self._connection.deadline()
             )
-        for number, reader in enumerate(readers):
-            self._copy(reader, topic, number, unwanted.get(number, ()))
+        for partition, reader in enumerate(readers):
+            self._copy(reader, topic, partition, offsets_to_erase.get(partition, ()))
         if ends != [reader.end().offset for reader in readers]:
             raise Conflict(
-                f"another process has appended to {self._topic} during the erasure",
+                f"another process appended to topic {self._topic} during the erasure",
                 "Stop all writers and try again.",
             )
         with translate_kafka_errors(f"the topic {topic}"):
@@ -74,16 +77,16 @@ class TopicErasure:
             retire_topics(self._admin, self._log, topic, self._connection.deadline())
 
     def _copy(
-        self, source: KafkaPartition, topic: str, number: int, unwanted: Collection[int]
+        self, source: KafkaPartition, topic: str, partition: int, offsets_to_erase: Collection[int]
     ) -> None:
         client = SharedConsumer(self._connection, self._row_bytes)
-        new = KafkaPartition(self._connection, client, topic, number)
-        writer = PartitionWriter(self._connection, topic, number, new, self._row_bytes)
+        destination = KafkaPartition(self._connection, client, topic, partition)
+        writer = PartitionWriter(self._connection, topic, partition, destination, self._row_bytes)
         with closing(client), closing(writer):
             for records in _chunks(source, source.offset_at(NEVER), source.end().offset):
                 events = [
                     erased_frame(record.frame)
-                    if record.frame.offset in unwanted
+                    if record.frame.offset in offsets_to_erase
                     else (record.frame, record.payload)
                     for record in records
                 ]
@@ -104,7 +107,7 @@ def _unerased_offsets(reader: KafkaPartition, offsets: Collection[int]) -> set[i
 
 
 def _chunks(reader: KafkaPartition, start: int, end: int) -> Iterator[list[KafkaRecord]]:
-    """Yields batches of events from ``start`` up to ``end``."""
+    """Yields batches of records with offsets in [start, end)."""
     while start < end:
         records = reader.records(start, min(_CHUNK, end - start))
         yield records

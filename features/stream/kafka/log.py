@@ -17,22 +17,21 @@ from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 
 ROW_BYTES = 16 << 20
-"""The maximum size of one row."""
+"""The maximum row size in bytes."""
 
 _CLIENTS = 4  # the number of partitions that can be read concurrently
 
 
 class KafkaLog(EventLog):
-    """Implements EventLog in one topic, which is created if it does not exist.
+    """An EventLog stored in a Kafka topic, which is created if it does not exist.
 
-    An append is one transaction. When it returns, it is durable on all in-sync replicas, or on disk
-    if there is only one copy. The latest process to append takes the partition over; the previous
-    one gets Conflict and may take it back. ``timeout_s`` is the longest that a call waits for the
-    brokers. Raises Conflict for a topic with a different partition count, and for one that may
-    lose all of its events.
+    Each append is one transaction. On return, it is durable on all in-sync replicas, or on disk if
+    the topic is not replicated. A new writer fences off the partition's previous writer, which gets
+    Conflict but can take over again. ``timeout_s`` is the timeout for each call. Raises Conflict if
+    the topic has a different partition count, or if its retention settings could delete every
+    event.
 
-    If an append raises Unavailable because the response was lost, all of its rows may have been
-    added, but never only some of them.
+    An append that raises Unavailable may still have been committed, but never partially.
     """
 
     def __init__(
@@ -61,10 +60,10 @@ class KafkaLog(EventLog):
         return len(self._readers)
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        """Adds rows in their order and returns the offset after the last one, once durable.
+        """Durably appends rows in order and returns the next offset.
 
-        Also raises BadInput for a row that is larger than ``row_bytes``, and Conflict if another
-        process has taken the partition over. Nothing is added then.
+        Raises BadInput if a row exceeds ``row_bytes``, and Conflict if another process has taken
+        over the partition. In both cases, no rows are appended.
         """
         packed = pack_rows(rows)
         check_partition(partition, self.partitions)
@@ -89,10 +88,10 @@ class KafkaLog(EventLog):
             return self._readers[partition].offset_at(appended_at)
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        """Permanently erases these events' rows and returns the number newly erased.
+        """Permanently erases the events at these offsets and returns the number newly erased.
 
-        The log moves to a new topic, to which everything else is copied. Meanwhile the brokers need
-        space for both. Other instances of this log, in any process, must be closed.
+        All other events are copied to a new topic, so the brokers temporarily need space for both
+        topics. All other instances of this log, in any process, must be closed.
         """
         for partition in offsets:
             check_partition(partition, self.partitions)
@@ -110,7 +109,7 @@ class KafkaLog(EventLog):
         return (
             f"files of earlier topics of {self._name}: until the brokers remove them, within "
             "log.retention.check.interval.ms and log.segment.delete.delay.ms "
-            "(six minutes by default); on a broker that is down, once it is back",
+            "(six minutes by default); an offline broker removes them after it restarts",
         )
 
     def close(self) -> None:
@@ -121,12 +120,12 @@ class KafkaLog(EventLog):
             client.close()
 
     def remove(self) -> None:
-        """Closes the log and removes its topic; for temporary logs."""
+        """Closes the log and deletes its topic. Intended for temporary logs."""
         self.close()
         remove_topic(self._connection, self._topic)
 
     def _use(self, topic: str, partitions: int) -> None:
-        """Switches to a topic."""
+        """Creates the readers and writers for a topic."""
         connection, row_bytes = self._connection, self._row_bytes
         self._topic = topic
         self._clients = [

@@ -1,7 +1,8 @@
-"""Reads a topic partition by log offsets, which unlike Kafka's positions have no gaps.
+"""Reads a topic partition by log offset.
 
-Kafka also counts the markers of transactions, so an event's position is not its offset. Its frame
-contains the offset, and both grow together, so positions are found by bisection.
+Log offsets are consecutive, whereas Kafka's offsets (called positions here) also count transaction
+markers. Each event's frame contains its log offset. Both numbers increase monotonically, so an
+event's position can be found by binary search.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tondo.features.stream.log import NEVER, Event, expired_offset_error, missin
 
 
 class PartitionEnd(NamedTuple):
-    """The next offset, when the last event was appended, and the position after that event."""
+    """A partition's next offset, last append timestamp and Kafka high watermark."""
 
     offset: int
     before: int
@@ -39,7 +40,7 @@ class KafkaPartition:
 
     @property
     def name(self) -> str:
-        """The topic and the number of the partition."""
+        """The partition's name, formatted as ``topic/partition``."""
         return self._reader.name
 
     def read(self, offset: int, limit: int) -> list[Event]:
@@ -61,7 +62,7 @@ class KafkaPartition:
             return self._refresh_end(self._reader.extent(deadline), deadline)
 
     def wait_for(self, end: PartitionEnd, deadline: Deadline) -> None:
-        """Waits until events up to a committed end can be read."""
+        """Waits until the committed events up to ``end`` are visible to readers."""
         with self._lock:
             while (extent := self._reader.extent(deadline)).high < end.high:
                 if deadline.is_over:
@@ -70,7 +71,7 @@ class KafkaPartition:
                 self._end = end
 
     def offset_at(self, appended_at: int) -> int:
-        """The first offset whose event was appended at a time or later, or the end."""
+        """Returns the first offset appended at or after a timestamp, or else the end offset."""
         deadline = self._connection.deadline()
         with self._lock:
             extent = self._reader.extent(deadline)
@@ -83,7 +84,7 @@ class KafkaPartition:
             return self._first_since(appended_at, first, extent, deadline).frame.offset
 
     def has(self, offset: int, frame: bytes, deadline: Deadline) -> bool:
-        """Whether the event at an offset has exactly this frame."""
+        """Returns whether the event at ``offset`` has exactly this frame."""
         with self._lock:
             records = self._records(offset, 1, deadline)
             return bool(records) and records[0].key == frame
@@ -104,7 +105,7 @@ class KafkaPartition:
         return records
 
     def _position_of(self, offset: int, extent: Extent, deadline: Deadline) -> int:
-        """The position of the event at an offset; after the end if it does not exist yet."""
+        """Returns an offset's Kafka position, or the high watermark for a future offset."""
         if offset == self._next[0] and self._next[1] >= extent.low:
             return self._next[1]
         end = self._refresh_end(extent, deadline)
@@ -127,19 +128,19 @@ class KafkaPartition:
             if record is None:
                 high = middle - 1
                 continue
-            ahead = record.frame.offset - offset
-            if ahead > 0:
-                high = min(middle - 1, record.position - ahead)
+            distance = record.frame.offset - offset
+            if distance > 0:
+                high = min(middle - 1, record.position - distance)
             else:
-                low = record.position - ahead
-            if ahead == 0:
+                low = record.position - distance
+            if distance == 0:
                 break
         return low
 
     def _first_since(
         self, appended_at: int, before: KafkaRecord, extent: Extent, deadline: Deadline
     ) -> KafkaRecord:
-        """Finds the first event appended at or after a time, which must follow ``before``."""
+        """Searches after ``before`` for the first event appended at or after a timestamp."""
         low, high, first = before.after, extent.high, before
         while low < high:
             middle = (low + high) // 2
@@ -166,12 +167,14 @@ class KafkaPartition:
                 )
             if last is not None and last.frame.offset < self._end.offset - 1:
                 raise missing_event_error(self._end.offset, "topic", self.name)
-            at = (0, NEVER) if last is None else (last.frame.offset + 1, last.frame.appended_at)
-            self._end = PartitionEnd(*at, extent.high)
+            offset_and_time = (
+                (0, NEVER) if last is None else (last.frame.offset + 1, last.frame.appended_at)
+            )
+            self._end = PartitionEnd(*offset_and_time, extent.high)
         return self._end
 
     def _last(self, extent: Extent, deadline: Deadline) -> KafkaRecord | None:
-        """The last event; uncommitted ones may follow it."""
+        """Returns the last committed record, or None if the partition is empty."""
         step = 8
         while True:
             start = max(extent.low, extent.high - step)
@@ -181,8 +184,8 @@ class KafkaPartition:
                 return records[-1] if records else None
             step *= 8
 
-    def _check_consecutive(self, first: int, records: Sequence[KafkaRecord]) -> None:
+    def _check_consecutive(self, first_offset: int, records: Sequence[KafkaRecord]) -> None:
         """Raises DamagedData unless the records have consecutive offsets."""
-        for number, record in enumerate(records, first):
-            if record.frame.offset != number:
-                raise missing_event_error(number, "topic", self.name)
+        for offset, record in enumerate(records, first_offset):
+            if record.frame.offset != offset:
+                raise missing_event_error(offset, "topic", self.name)

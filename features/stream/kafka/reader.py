@@ -1,4 +1,4 @@
-"""Reads one partition of a topic by Kafka's own positions."""
+"""Reads a topic partition by Kafka position (Kafka's native offset)."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tondo.features.stream.kafka.connection import Deadline, KafkaConnection, un
 
 _CHUNK = 10_000
 _POLL_TIMEOUT_S = 1.0
-_GROUP = "tondo"  # every consumer must name one; nothing is committed to it
+_GROUP = "tondo"  # Kafka requires a consumer group, but no offsets are committed
 _REMOVED = (KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 
 
 class KafkaRecord(NamedTuple):
-    """An event at its position in Kafka; ``after`` is the earliest position of the next one."""
+    """An encoded event and its Kafka position."""
 
     position: int
     key: bytes
@@ -52,7 +52,7 @@ class SharedConsumer:
 
     @property
     def consumer(self) -> Consumer:
-        """The consumer, which fetches for ``reader``."""
+        """The underlying Kafka consumer, created on first use."""
         if self._consumer is None:
             self._consumer = self._connect()
         return self._consumer
@@ -86,9 +86,9 @@ class SharedConsumer:
 
 
 class PartitionReader:
-    """Reads one partition, for one thread at a time.
+    """Reads one partition. Not thread-safe.
 
-    It fetches only during a read. Every method raises Unavailable at the deadline.
+    Messages are fetched only during a read. Every method raises Unavailable on timeout.
     """
 
     def __init__(self, client: SharedConsumer, topic: str, partition: int) -> None:
@@ -99,7 +99,7 @@ class PartitionReader:
         self._last_error: object = "the request timed out"
 
     def extent(self, deadline: Deadline) -> Extent:
-        """The range of positions that can be read now."""
+        """Returns the range of positions that are currently readable."""
         while True:
             try:
                 positions = self._consumer.get_watermark_offsets(
@@ -115,14 +115,14 @@ class PartitionReader:
             self._consumer.poll(min(deadline.left, 0.05))
 
     def first(self, position: int, high: int, deadline: Deadline) -> KafkaRecord | None:
-        """The first event at a position or after it."""
+        """Returns the first record in [position, high), or None."""
         records = self.records(position, high, 1, deadline)
         return records[0] if records else None
 
     def records(
         self, position: int, high: int, limit: int, deadline: Deadline
     ) -> list[KafkaRecord]:
-        """Returns up to ``limit`` events from ``position`` up to, but excluding, ``high``.
+        """Returns up to ``limit`` records in [position, high).
 
         Raises NotFound if the position is no longer retained, DamagedData for an invalid event.
         """

@@ -70,33 +70,33 @@ def create_next_topic(admin: AdminClient, log: str, topic: str, deadline: Deadli
 
 
 def complete_topic(admin: AdminClient, topic: str, deadline: Deadline) -> None:
-    """Marks a topic as complete, which makes it the log's current one."""
+    """Marks a fully copied topic as the log's current topic."""
     _set_retention(admin, topic, _FOREVER, deadline)
 
 
 def retire_topics(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> None:
-    """Empties the log's first topic and removes all later ones, except the current one."""
+    """Cleans up superseded topics by emptying the original topic and deleting the rest."""
     names = [_topic_name(log, number) for number in _numbers(admin, log, deadline)]
-    old = [name for name in names if name != topic]
-    if old:
-        futures = admin.delete_topics(old, operation_timeout=deadline.left)
+    old_topics = [name for name in names if name != topic]
+    if old_topics:
+        futures = admin.delete_topics(old_topics, operation_timeout=deadline.left)
         _wait_for_results(
-            futures, ", ".join(old), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART
+            futures, ", ".join(old_topics), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART
         )
     if topic != log:
         _set_retention(admin, log, _ONE_SECOND, deadline)
         numbers = range(_count(admin, log, deadline))
-        everything = [TopicPartition(log, number, -1) for number in numbers]
-        _wait_for_results(admin.delete_records(everything), log, deadline)
+        partition_ends = [TopicPartition(log, number, -1) for number in numbers]
+        _wait_for_results(admin.delete_records(partition_ends), log, deadline)
 
 
 def _topic_name(log: str, number: int) -> str:
-    # Streams have no dots in their names, so no other log is named like this.
+    # Stream names cannot contain dots, so this cannot collide with another log.
     return f"{log}.g{number}"
 
 
 def _numbers(admin: AdminClient, log: str, deadline: Deadline) -> list[int]:
-    """The numbers of the log's later topics, in order."""
+    """Returns the sorted numeric suffixes of the topics that erasures have created."""
     names = (name.partition(f"{log}.g") for name in admin.list_topics(timeout=deadline.left).topics)
     return sorted(int(end) for start, _, end in names if not start and end.isdecimal())
 
@@ -154,8 +154,8 @@ def open_topic(
         topic = current_topic(admin, log, deadline)
         if not _count(admin, topic, deadline):
             config = _new_configuration(replication, row_bytes)
-            new = NewTopic(topic, partitions, replication, config=config)
-            futures = admin.create_topics([new], operation_timeout=deadline.left)
+            spec = NewTopic(topic, partitions, replication, config=config)
+            futures = admin.create_topics([spec], operation_timeout=deadline.left)
             exists_code = KafkaError.TOPIC_ALREADY_EXISTS
             _wait_for_results(
                 futures, topic, deadline, ignore_code=exists_code, timeout_reason=_NOT_CREATED
@@ -191,7 +191,7 @@ def remove_topic(connection: KafkaConnection, topic: str) -> None:
 
 
 def _count(admin: AdminClient, topic: str, deadline: Deadline) -> int:
-    """The number of partitions; 0 if there is no such topic."""
+    """Returns a topic's partition count, or 0 if the topic does not exist."""
     metadata = admin.list_topics(topic, timeout=deadline.left).topics[topic]
     if metadata.error is not None and metadata.error.code() not in _NO_TOPIC:
         raise KafkaException(metadata.error)
@@ -225,13 +225,13 @@ def _check_retention(admin: AdminClient, topic: str, deadline: Deadline) -> None
         admin, topic, deadline, timeout_reason="could not read its configuration"
     )
     actual = {name: config[name].value for name in _REQUIRED_CONFIG}
-    wrong = [
+    unsafe_settings = [
         f"{name}={actual[name]}"
         for name, value in _REQUIRED_CONFIG.items()
         if actual[name] != value
     ]
-    if wrong:
+    if unsafe_settings:
         raise Conflict(
-            f"the topic {topic} has {', '.join(wrong)}: it may lose all events and their offset",
+            f"the topic {topic} has {', '.join(unsafe_settings)}, which could delete every event",
             "Set cleanup.policy=delete and retention.ms=-1. Use retention.bytes to limit its size.",
         )

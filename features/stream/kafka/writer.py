@@ -1,7 +1,7 @@
-"""Appends to one partition of a topic: a transaction for each append, one writer at a time.
+"""Appends to a topic partition, using one Kafka transaction per append.
 
-The first append of a writer takes the partition over from the previous writer, with which it shares
-a transactional id: Kafka fences the previous writer and resolves its open transaction.
+All writers of a partition share a transactional id. On a new writer's first append, Kafka therefore
+fences the previous writer and resolves its open transaction.
 """
 
 from __future__ import annotations
@@ -54,24 +54,24 @@ class PartitionWriter:
         self._lock = threading.Lock()
 
     def append(self, rows: Sequence[PackedRow], clock: Clock) -> int:
-        """Adds rows, all or none, and returns the offset after the last one.
+        """Atomically appends rows and returns the next offset.
 
-        Raises Conflict if another process has taken the partition over. Nothing is added then, and
-        the next append takes it back.
+        Raises Conflict, without appending, if another process has taken over the partition. The
+        next append reclaims the partition.
         """
         deadline = self._connection.deadline()
         with self._lock:
             return self._append_with_retry(rows, clock, deadline, tries=2)
 
     def settle(self) -> int:
-        """Takes the partition over unless this writer has it, and returns its end."""
+        """Takes ownership of the partition if needed, and returns its end offset."""
         deadline = self._connection.deadline()
         with self._lock:
             self._acquire_producer(deadline)
             return self._end.offset
 
     def put(self, entries: Sequence[tuple[bytes, bytes]]) -> None:
-        """Adds frames and rows as they are, all or none; for a topic that is not read yet.
+        """Atomically writes encoded (frame, row) pairs to a topic that has no readers yet.
 
         Raises Unavailable if the outcome is unknown; the topic must then be discarded.
         """
@@ -118,7 +118,7 @@ class PartitionWriter:
         entries = encode_frames(rows, end.offset, now, new_append_id())
         try:
             self._send(producer, entries, deadline)
-            # The rows are followed by the marker of their commit.
+            # The commit marker occupies one extra position.
             self._end = PartitionEnd(end.offset + len(rows), now, end.high + len(rows) + 1)
             self._partition.wait_for(self._end, deadline)
         except KafkaException as error:
@@ -151,14 +151,14 @@ class PartitionWriter:
 
         Raises Unavailable if that cannot be determined, Conflict if another writer prevented it.
         """
-        is_overtaken = _is_fenced(error) and not self._is_in_doubt
-        if not is_overtaken:
+        has_other_writer = _is_fenced(error) and not self._is_in_doubt
+        if not has_other_writer:
             if deadline.is_over:
                 raise unavailable(self._partition.name, error.args[0].str()) from error
             self._acquire_producer(deadline)
         if self._partition.has(offset, frame, deadline):
             return True
-        if is_overtaken:
+        if has_other_writer:
             raise self._append_error(error) from error
         return False
 
@@ -174,7 +174,7 @@ class PartitionWriter:
                 return
 
     def _append_error(self, error: KafkaException) -> Conflict | Unavailable:
-        """The error for a failed append."""
+        """Translates a Kafka append error into Conflict or Unavailable."""
         if not _is_fenced(error) or self._is_in_doubt:
             return unavailable(self._partition.name, error.args[0].str())
         return Conflict(

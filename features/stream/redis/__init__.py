@@ -1,4 +1,4 @@
-"""The event log as Redis Streams."""
+"""An event log backed by Redis Streams."""
 
 from tondo.features.stream.redis.log import RedisLog
 

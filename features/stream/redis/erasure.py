@@ -1,9 +1,8 @@
-"""Erasure of events from a Redis Stream, which is replaced by a copy without their rows.
+"""Erases events from a Redis Stream by replacing the stream with a scrubbed copy.
 
-Redis keeps deleted entries of a stream, in memory and in its files, until all entries near them are
-deleted as well. So each stream is copied, with only the frames of erased events, and the copy is
-renamed in one step. Redis then rewrites its files. Until it has, a mark records that this is still
-to be done.
+Redis retains a deleted entry, in memory and on disk, until its neighbors are deleted too. The
+stream is therefore copied without the erased rows, and the copy is renamed atomically. A marker key
+remains until Redis has also rewritten its persistence files.
 """
 
 from __future__ import annotations
@@ -33,23 +32,23 @@ return 1
 
 
 class StreamErasure:
-    """Erases from the streams of one log. Raises the errors of redis-py."""
+    """Erases events from a log's Redis Streams. Errors from redis-py propagate."""
 
     def __init__(self, servers: RedisServers) -> None:
         self._servers = servers
         self._swap = servers.any.register_script(_SWAP)
 
     def erase(self, stream: str, state: str, offsets: Collection[int]) -> int:
-        """Erases events of a stream; returns how many were not erased yet.
+        """Erases events from a stream and returns the number newly erased.
 
-        Raises Conflict if a process appends to it meanwhile.
+        Raises Conflict if another process appends during the erasure.
         """
         return self._servers.at(
             stream, lambda redis: self._erase_stream(redis, stream, state, offsets)
         )
 
     def finish(self, streams: Sequence[str]) -> None:
-        """Has Redis rewrite its files without erased data, including that of interrupted calls."""
+        """Rewrites the Redis persistence files if any erasure still requires it."""
         marks = [mark for mark in map(_mark, streams) if self._run_command(mark, "exists")]
         if marks:
             for server in self._servers.all():
@@ -60,32 +59,36 @@ class StreamErasure:
     def _run_command(self, key: str, command: str) -> Any:
         return self._servers.at(key, lambda redis: getattr(redis, command)(key))
 
-    def _erase_stream(self, redis: Any, stream: str, state: str, offsets: Collection[int]) -> int:
-        copy = f"{stream}.copy"
-        redis.delete(copy)
-        expected_state = redis.hmget(state, ["end", "settled"])
-        present = _unerased_offsets(redis, stream, offsets)
-        if present:
-            self._copied(redis, stream, copy, present)
-            keys = [stream, state, copy, _mark(stream)]
+    def _erase_stream(
+        self, redis: Any, stream: str, state_key: str, offsets: Collection[int]
+    ) -> int:
+        copy_key = f"{stream}.copy"
+        redis.delete(copy_key)
+        expected_state = redis.hmget(state_key, ["end", "settled"])
+        offsets_to_erase = _unerased_offsets(redis, stream, offsets)
+        if offsets_to_erase:
+            self._copied(redis, stream, copy_key, offsets_to_erase)
+            keys = [stream, state_key, copy_key, _mark(stream)]
             if not self._swap(keys=keys, args=expected_state, client=redis):
-                redis.delete(copy)
+                redis.delete(copy_key)
                 raise Conflict(
-                    f"another process has appended to {stream} during the erasure",
+                    f"another process appended to stream {stream} during the erasure",
                     "Stop all writers and try again.",
                 )
-        return len(present)
+        return len(offsets_to_erase)
 
-    def _copied(self, redis: Any, stream: str, copy: str, unwanted: Collection[int]) -> None:
+    def _copied(
+        self, redis: Any, stream: str, copy_key: str, offsets_to_erase: Collection[int]
+    ) -> None:
         for entries in _chunks(redis, stream):
             with redis.pipeline(transaction=False) as pipe:
                 for entry in entries:
                     frame, row = _read(stream, entry)
                     fields: dict[Any, Any] = entry[1]
-                    if frame.offset in unwanted:
+                    if frame.offset in offsets_to_erase:
                         ((blank, row),) = reencode_frames([erased_frame(frame)], new_append_id())
                         fields = {b"frame": blank, b"row": row}
-                    pipe.xadd(copy, fields, id=entry[0])
+                    pipe.xadd(copy_key, fields, id=entry[0])
                 pipe.execute()
 
 
@@ -118,7 +121,7 @@ def _mark(stream: str) -> str:
 
 
 def _read(stream: str, entry: Any) -> tuple[Frame, bytes]:
-    identity, fields = entry
+    entry_id, fields = entry
     row = fields.get(b"row", b"")
-    where = f"entry {identity.decode()} of {stream}"
-    return read_frame(fields.get(b"frame", b""), row, where), row
+    location = f"entry {entry_id.decode()} of {stream}"
+    return read_frame(fields.get(b"frame", b""), row, location), row

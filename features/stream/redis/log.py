@@ -1,9 +1,9 @@
-"""The event log as Redis Streams: a stream for each partition, an entry for each event.
+"""An event log backed by Redis Streams, with one stream per partition.
 
-An event's entry id is ``<offset>-1``. Each stream has a hash with the partition's end and the time
-of its last event. A script adds all rows of an append or none. It compares the end with the one
-that the appender expects, so that any number of processes may append. It recognizes an append that
-it has already made by the first entry, so that an append can be sent again if its reply was lost.
+Each event is an entry with the id ``<offset>-1``. A companion hash stores the partition's end
+offset and last append time. A Lua script appends atomically, using compare-and-set on the end
+offset to support concurrent writers. The script recognizes a repeated append by its first entry, so
+retrying after a lost reply is safe.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.redis_server import tls_hint
 
 APPEND_BYTES = 256 << 20
-"""The maximum size of the rows of one append."""
+"""The maximum total size of the rows in one append, in bytes."""
 
 _CHUNK = 1_000
 _GONE, _MOVED = -1, 0
@@ -71,7 +71,7 @@ _HINT = (
 
 
 class _End(NamedTuple):
-    """The next offset, when the last event was appended, and how often the end was settled."""
+    """A partition's next offset, last append timestamp and fencing counter."""
 
     offset: int
     before: int
@@ -79,18 +79,17 @@ class _End(NamedTuple):
 
 
 class RedisLog(EventLog):
-    """Implements EventLog in a Redis or Redis Cluster; processes and threads may share a log.
+    """An EventLog stored in Redis or Redis Cluster. Safe to share across threads and processes.
 
-    ``name`` is the prefix of its keys. ``timeout_s`` is the longest that a call waits for an
-    answer, including one retry. An append is durable when the server has it in its file
-    (``appendonly yes``, ``appendfsync always``) and ``replicas`` other servers have it in memory. A
-    server that keeps less is refused, unless ``must_fsync`` is off. Raises Conflict for a log with
-    another number of partitions, and for a server that may lose it.
-
+    ``name`` is the key prefix. ``timeout_s`` is the timeout per call, including one retry.
     ``password_file`` contains only the password.
 
-    If an append raises Unavailable because the reply was lost, all of its rows may have been
-    added, but never only some of them. Read from the previous end to find out.
+    An append is durable once the server has synced it to disk (``appendonly yes``, ``appendfsync
+    always``) and ``replicas`` replicas have received it. Raises Conflict if the log has a different
+    partition count, or if ``must_fsync`` is set and the server's settings could lose data.
+
+    An append that raises Unavailable may still have been committed, but never partially. Read from
+    the previous end offset to check.
     """
 
     def __init__(
@@ -127,9 +126,9 @@ class RedisLog(EventLog):
         return len(self._ends)
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        """Adds rows in their order and returns the offset after the last one, once durable.
+        """Durably appends rows in order and returns the next offset.
 
-        Also raises BadInput if the rows have more than APPEND_BYTES.
+        Raises BadInput if their total size exceeds APPEND_BYTES.
         """
         packed = pack_rows(rows)
         check_partition(partition, self.partitions)
@@ -154,7 +153,7 @@ class RedisLog(EventLog):
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
         """Permanently erases these events' rows and returns the number newly erased.
 
-        Meanwhile Redis needs memory for a second copy of a stream.
+        Redis temporarily needs enough memory for a second copy of a stream.
         """
         for partition in offsets:
             check_partition(partition, self.partitions)
@@ -210,7 +209,7 @@ class RedisLog(EventLog):
             end = _End(*map(int, state))
 
     def _settle(self, partition: int) -> int:
-        """Makes sure that no earlier append can still arrive, and returns the end."""
+        """Fences off any in-flight appends and returns the end offset."""
         self._ends[partition] = None
         keys = [self._state(partition)]
         end = self._at(partition, lambda redis: self._settling(keys=keys, client=redis))
@@ -238,7 +237,7 @@ class RedisLog(EventLog):
         if reply[0] == 1 and copies < self._replicas:
             raise Unavailable(
                 f"an append to {self._name} reached {copies} replicas, but needs {self._replicas}",
-                "Check the replicas: the events are in the log, but may be lost with the server.",
+                "Check the replicas. The events are in the log, but may be lost on failover.",
             )
         return reply
 
@@ -266,10 +265,10 @@ class RedisLog(EventLog):
         return missing_event_error(offset, "stream", self._stream(partition))
 
     def _event(self, partition: int, offset: int, entry: Any) -> Event:
-        where = f"event {offset} of {self._stream(partition)}"
+        location = f"event {offset} of {self._stream(partition)}"
         fields = entry[1] or {}
         row = fields.get(b"row", b"")
-        frame = read_frame(fields.get(b"frame", b""), row, where)
+        frame = read_frame(fields.get(b"frame", b""), row, location)
         if frame.offset != offset:
             raise missing_event_error(offset, "stream", self._stream(partition))
         return decode_event(frame, row)
@@ -282,7 +281,7 @@ class RedisLog(EventLog):
         return _End(*(int(number) for number in fields if number is not None))
 
     def _create(self, partitions: int) -> None:
-        """Creates the log unless it exists; its number of partitions is written last."""
+        """Creates the log if it does not exist, writing the partition count last."""
         count = self._servers.at(self._name, lambda redis: redis.get(self._name))
         if count is None:
             for partition in range(partitions):
@@ -312,7 +311,7 @@ class RedisLog(EventLog):
     def _gone(self) -> Unavailable:
         return Unavailable(
             f"the log {self._name} is no longer in Redis",
-            "Restore it from a backup: the server was emptied, or lost its file.",
+            "Restore the log from a backup. Redis was flushed or lost its data files.",
         )
 
 
@@ -347,7 +346,7 @@ def _read_password(path: Path) -> str:
 
 
 def _init_partition(state: str, redis: Any) -> None:
-    """Writes the end of a new partition, unless another process has done it."""
+    """Initializes a partition's state hash without overwriting existing fields."""
     for field, value in (("at", NEVER), ("settled", 0), ("end", 0)):
         redis.hsetnx(state, field, str(value))
 
@@ -356,11 +355,11 @@ def _check_size(rows: Sequence[PackedRow]) -> None:
     size = sum(len(payload) for payload, _ in rows)
     if size > APPEND_BYTES:
         raise BadInput(
-            f"the append has {size} bytes; the limit is {APPEND_BYTES}",
+            f"the rows total {size} bytes; the limit is {APPEND_BYTES} bytes per append",
             "Split the rows across several calls.",
         )
 
 
 def _offset(entry: Any) -> int:
-    """The offset in an entry's id."""
+    """Extracts the log offset from a stream entry's id."""
     return int(bytes(entry[0]).partition(b"-")[0])

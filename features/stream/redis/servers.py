@@ -30,7 +30,7 @@ _RETRYABLE_ERRORS = (
     exceptions.ClusterDownError,
     exceptions.ConnectionError,
     exceptions.RedisClusterException,
-    exceptions.TimeoutError,  # a machine that vanishes closes no connection
+    exceptions.TimeoutError,  # a crashed host does not close its connections
     exceptions.TryAgainError,
 )
 _PAUSE_S = 0.05
@@ -40,9 +40,10 @@ _POLICY = "maxmemory-policy"
 
 
 class RedisServers:
-    """Finds the server of each key. Raises the errors of redis-py.
+    """Routes commands to the server that owns a key. Errors from redis-py propagate.
 
-    Every command may be sent twice. No attempt takes longer than ``timeout_s``.
+    Commands may be retried, so they must be safe to repeat. Each attempt times out within
+    ``timeout_s``.
     """
 
     def __init__(self, url: str, timeout_s: float, password: str | None) -> None:
@@ -67,7 +68,7 @@ class RedisServers:
             # If some slots have no server, the old map may still be right for this key.
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
                 self._refresh_map()
-        end = time.monotonic() + self._retry_timeout_s
+        deadline = time.monotonic() + self._retry_timeout_s
         while True:
             try:
                 return work(
@@ -76,7 +77,7 @@ class RedisServers:
             except exceptions.AuthenticationError:
                 raise
             except _RETRYABLE_ERRORS:
-                if time.monotonic() > end:
+                if time.monotonic() > deadline:
                     self._is_map_stale = True  # this call has no time left to refresh it
                     raise
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
@@ -84,7 +85,7 @@ class RedisServers:
             threading.Event().wait(_PAUSE_S)
 
     def all(self) -> list[Any]:
-        """Every server that accepts writes."""
+        """Returns a client for every primary server."""
         if self._cluster is None:
             return [self.any]
         self._refresh_map()  # a former primary would answer without an error
@@ -108,19 +109,21 @@ def check_durable(server: Any, url: str) -> None:
     once, with their required values.
     """
     settings = _configuration(server)
-    wrong = [
+    missing_settings = [
         f"{name} {value}" for name, value in _REQUIRED.items() if settings.get(name, value) != value
     ]
     if settings.get(_POLICY, "").startswith("allkeys"):
-        wrong.append(f"{_POLICY} noeviction")
-    if wrong:
+        missing_settings.append(f"{_POLICY} noeviction")
+    if missing_settings:
         raise Conflict(
-            f"this Redis may lose acknowledged events: it lacks {', '.join(wrong)}",
+            f"this Redis may lose acknowledged events: it lacks {', '.join(missing_settings)}",
             "Apply these settings, or set stream.redis_must_fsync to false to accept the risk.",
         )
-    unknown = [f"{name} {value}" for name, value in _REQUIRED.items() if name not in settings]
-    if unknown:
-        _warn_unverified(url.rpartition("@")[2], ", ".join(unknown))
+    unverified_settings = [
+        f"{name} {value}" for name, value in _REQUIRED.items() if name not in settings
+    ]
+    if unverified_settings:
+        _warn_unverified(url.rpartition("@")[2], ", ".join(unverified_settings))
 
 
 def _configuration(server: Any) -> dict[str, str]:
@@ -142,10 +145,10 @@ def _configuration(server: Any) -> dict[str, str]:
 
 
 @functools.cache
-def _warn_unverified(server: str, unknown: str) -> None:
+def _warn_unverified(server: str, settings: str) -> None:
     _log.warning(
-        "the Redis at %s does not show its configuration: make sure that it has %s. Otherwise it "
+        "cannot read the configuration of Redis at %s: make sure that it has %s. Otherwise it "
         "may lose acknowledged events.",
         server,
-        unknown,
+        settings,
     )

@@ -1,1 +1,1 @@
-"""Copies external Kafka topics into event logs, exactly once and with arrival times."""
+"""Copies external Kafka topics into event logs exactly once, recording arrival times."""

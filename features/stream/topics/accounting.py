@@ -1,4 +1,4 @@
-"""Decides whether each message is an event, a tombstone or a dead letter, and counts it."""
+"""Classifies and counts messages as events, tombstones or dead letters."""
 
 from __future__ import annotations
 
@@ -31,34 +31,36 @@ class Batch:
 
 
 class Accounting:
-    """Turns the messages of one feed into rows."""
+    """Converts a feed's messages to rows and updates its counts and cursors."""
 
     def __init__(self, conversion: MessageConverter, history: TopicHistory) -> None:
         self._conversion, self._history, self._source = conversion, history, history.source
 
     def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
         """Converts each message to rows. A dead letter becomes a single row with a PROBLEM."""
-        converted, source = self._conversion(messages), self._source
+        rows_by_message, source = self._conversion(messages), self._source
         has_limits = source.lateness is not None or source.available_at != APPENDED
         # The two images of an update are judged separately later, and cannot be replayed alone.
         if source.before_image is None and (has_limits or source.expect is not None):
             now = self._history.clock.now()
             rows = [
                 (row, self._history.known_at(row, message.time) if is_history else now)
-                for message, message_rows in zip(messages, converted, strict=True)
+                for message, message_rows in zip(messages, rows_by_message, strict=True)
                 for row in message_rows
                 if PROBLEM not in row
             ]
             self._reject(rows)
-        return converted
+        return rows_by_message
 
     def take(self, messages: Sequence[Message], progress: FeedProgress) -> Batch:
-        """Converts messages until one stops the stream, and advances ``progress``."""
-        batch, counts, last = Batch(), progress.counts, dict[int, Message]()
-        converted = self.convert(messages, is_history=not progress.has_history)
+        """Converts messages to a batch and advances ``progress``, up to any blocking message."""
+        batch, counts, last_messages = Batch(), progress.counts, dict[int, Message]()
+        rows_by_message = self.convert(messages, is_history=not progress.has_history)
         events: list[Row] = []
-        stored = {(p, at) for p, cursor in progress.cursors.items() for at in cursor.set_aside}
-        for message, rows in zip(messages, converted, strict=True):
+        stored_letters = {
+            (p, at) for p, cursor in progress.cursors.items() for at in cursor.set_aside
+        }
+        for message, rows in zip(messages, rows_by_message, strict=True):
             partition, offset = message.partition, message.offset
             cursor = progress.cursors[partition]
             if offset < cursor.next:
@@ -66,9 +68,9 @@ class Accounting:
                     continue  # it was read again to verify it
                 cursor.rewound = f"now has a different message at offset {offset}"
                 break
-            if not (stored and (partition, offset) in stored):
+            if not (stored_letters and (partition, offset) in stored_letters):
                 if cursor.misfits >= MOST_MISFITS and rows and not _is_malformed(rows[0]):
-                    # The run is replayed first, so that its messages keep their order.
+                    # Replay the preceding dead letters first, to preserve message order.
                     progress.replay_from, cursor.misfits = cursor.first_misfit, 0
                     break
                 try:
@@ -81,8 +83,8 @@ class Accounting:
                     events.append(rows[-1])
                 batch.rows += rows
                 batch.times += [message.time] * len(rows)
-            cursor.next, last[partition] = offset + 1, message
-        for partition, message in last.items():
+            cursor.next, last_messages[partition] = offset + 1, message
+        for partition, message in last_messages.items():
             cursor = progress.cursors[partition]
             cursor.last = signature(message)
             cursor.set_aside = [offset for offset in cursor.set_aside if offset >= cursor.next]
@@ -120,7 +122,7 @@ class Accounting:
     def _track_snapshot(
         self, message: Message, mark: str, cursor: Cursor, progress: FeedProgress
     ) -> None:
-        """Reports a snapshot that follows changes, or starts again after an interruption."""
+        """Tracks Debezium snapshots, and adds a warning if one may duplicate earlier rows."""
         was_in_snapshot, ids = cursor.is_in_snapshot, self._source.id_columns
         has_stable_ids = ids and not any(n.startswith(("source.", "kafka.", "ts_")) for n in ids)
         stage, _, table = mark.partition(" ")
@@ -136,7 +138,9 @@ class Accounting:
             )
         cursor.is_in_snapshot = stage != "last"
 
-    def _count_malformed(self, message: Message, reason: str, cursor: Cursor, number: int) -> None:
+    def _count_malformed(
+        self, message: Message, reason: str, cursor: Cursor, letter_number: int
+    ) -> None:
         if message.offset < cursor.tolerated_until:
             return
         if cursor.misfits >= MOST_MISFITS:
@@ -148,7 +152,7 @@ class Accounting:
                 f"instead, run `tondo features resume {name}`.",
             )
         if not cursor.misfits:
-            cursor.first_misfit = number
+            cursor.first_misfit = letter_number
         cursor.misfits += 1
 
     def _reject(self, rows: Sequence[tuple[Row, int]]) -> None:
@@ -162,5 +166,5 @@ class Accounting:
 
 
 def _is_malformed(row: Row) -> bool:
-    """Whether a message could not be read, as opposed to one that is late or breaks a rule."""
+    """Returns whether a row is unparsable, rather than late or in violation of a rule."""
     return PROBLEM in row and OUTCOME not in row

@@ -1,4 +1,4 @@
-"""Decodes Avro, keeping the units of times."""
+"""Decodes Avro messages, preserving timestamp units."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _LABELS: Mapping[str, type] = {
 }
 _BINARY_TYPES = ("big-decimal", "decimal", "uuid")
 _CUSTOM_TYPE = "tondo"
-"""A logical type of our own, so that other users of fastavro in this process are not affected."""
+"""A private logical type name, so that other fastavro callers in this process are unaffected."""
 
 
 def _label(value: Any, schema: Any, _: Any) -> Any:
@@ -35,7 +35,7 @@ def _label(value: Any, schema: Any, _: Any) -> Any:
 
 
 def _from_bytes(data: bytes, schema: Any, _: Any) -> Any:
-    """Reads the types that fastavro does not know, and decimals, which it would round."""
+    """Decodes binary UUIDs and decimals, which fastavro does not support or would round."""
     if schema[_CUSTOM_TYPE] == "uuid":
         return UUID(bytes=data) if len(data) == 16 else data
     if schema[_CUSTOM_TYPE] == "decimal":
@@ -53,20 +53,23 @@ read.LOGICAL_READERS.update({f"{kind}-{_CUSTOM_TYPE}": _from_bytes for kind in (
 
 def avro_parser(text: str, references: Iterable[str]) -> Parse:
     """Builds a parser for an Avro schema. ``references`` must be in dependency order."""
-    named: dict[str, Any] = {}
+    named_schemas: dict[str, Any] = {}
     for reference in references:
-        parse_schema(_with_labels(orjson.loads(reference)), named)
+        parse_schema(_with_labels(orjson.loads(reference)), named_schemas)
     schema = _with_labels(orjson.loads(text))
     is_record = isinstance(schema, dict) and schema["type"] == "record"
     if not is_record:
         # fastavro only resolves references inside a record. Wrapping does not change the bytes.
         schema = {"type": "record", "name": "_Value", "fields": [{"name": "value", "type": schema}]}
-    parsed, encoding = parse_schema(schema, named), Encoding(defaults=_defaults(schema))
+    parsed_schema, encoding = (
+        parse_schema(schema, named_schemas),
+        Encoding(defaults=_defaults(schema)),
+    )
 
     def parse(payload: bytes) -> Decoded:
         stream = BytesIO(payload)
         try:
-            value: Any = schemaless_reader(stream, parsed, None)
+            value: Any = schemaless_reader(stream, parsed_schema, None)
         except (EOFError, IndexError, ValueError, TypeError) as error:
             raise BadInput(
                 f"the payload does not match its schema: {str(error) or 'unexpected end of data'}"

@@ -28,7 +28,7 @@ _OPTION = re.compile(r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|
 def by_group(
     keys: Sequence[Key], values: list[Any], convert: Callable[[Key, list[Any]], list[Any]]
 ) -> list[Any]:
-    """Converts the values with equal keys together. The results are in the original order."""
+    """Groups values by key, converts each group, and returns results in the original order."""
     if keys and keys.count(keys[0]) == len(keys):
         return convert(keys[0], values)
     groups = defaultdict[Key, list[Any]](list)
@@ -41,14 +41,15 @@ def by_group(
 def cast_values(
     column: Column, values: list[Any], dtype: DType, arrow: pa.DataType | None = None
 ) -> list[Any]:
-    """Converts JSON values, or values of an ``arrow`` type, by the rules for files.
+    """Casts JSON values, or values of an ``arrow`` type, using the file ingestion rules.
 
-    Those that do not fit are found by bisection, and become ``InvalidValue``. Times become UTC µs.
+    Invalid values are located by bisection and replaced with ``InvalidValue``. Timestamps are
+    returned as UTC µs.
     """
     try:
         array = cast_column(column, values if arrow is None else pa.array(values, arrow), dtype)
         return as_list(array.cast(pa.int64()) if dtype == "time" else array)
-    except Exception as error:  # no value may block a partition, whatever Arrow makes of it
+    except Exception as error:  # a bad value must never block a partition
         if len(values) == 1:
             return [_refusal(column, error)]
     halves = values[: len(values) // 2], values[len(values) // 2 :]

@@ -1,4 +1,4 @@
-"""Turns Debezium's change events into rows: the row before the change, and the row after it."""
+"""Converts Debezium change events to before-image and after-image rows."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tondo.features.stream.topics.mongodb_updates import apply_update
 Row = dict[str, Any]
 FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
 SNAPSHOT = "__snapshot"
-"""Marks a row of a snapshot with ``source.snapshot``, such as "first", and its table."""
+"""The key that tags a snapshot row with its stage (such as "first") and its table."""
 _ORIGIN = ("snapshot", "name", "db", "schema", "table", "collection")
 _ENVELOPE = frozenset({"before", "after", "op"})
 _TIMES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
@@ -37,10 +37,10 @@ def connector_of(change: Row) -> str:
 
 
 class ChangeUnpacker:
-    """Unpacks the change events of a source.
+    """Extracts rows from a source's Debezium change events.
 
-    With ``before_image``, the old row is an event that cancels an earlier one. Without it, only new
-    rows are events, and deletes are skipped.
+    If the source declares ``before_image``, each old row is emitted as a retraction. Otherwise only
+    new rows are emitted, and deletes are skipped.
     """
 
     def __init__(self, source: Source) -> None:
@@ -52,14 +52,14 @@ class ChangeUnpacker:
         ]
 
     def is_change(self, value: Row) -> bool:
-        """Whether a message is a change event. Some converters omit a row that is null."""
+        """Returns whether a message is a change event, allowing for omitted null images."""
         images = [value[name] for name in ("before", "after") if name in value]
         rows = [image for image in images if isinstance(image, dict)]
         if not connector_of(value):
             # An audit log has the same keys, but the source's fields are beside them.
             fields = self._columns.difference(_METADATA)
-            inside = max((len(fields & row.keys()) for row in rows), default=0)
-            if len(fields & value.keys()) >= max(inside, 1):
+            nested_matches = max((len(fields & row.keys()) for row in rows), default=0)
+            if len(fields & value.keys()) >= max(nested_matches, 1):
                 return False
         has_row = bool(rows or (images and connector_of(value)))
         return value.keys() >= _ENVELOPE or (has_row and value["op"] in ("c", "r", "u", "d", "t"))
@@ -67,9 +67,9 @@ class ChangeUnpacker:
     def rows(
         self, change: Row, defaults: Mapping[str, Any], keys: Callable[[], Collection[str]]
     ) -> tuple[list[Row], InvalidValue | None]:
-        """The rows of a change, and the reason if it cannot be applied.
+        """Returns a change event's rows, and an error if the change cannot be applied.
 
-        ``defaults`` has the table's default values, and ``keys`` returns its primary key.
+        ``defaults`` contains the table's column defaults. ``keys`` returns its primary key columns.
         """
         before, after = _image(change.get("before")), _image(change.get("after"))
         description = change.get("updateDescription")
@@ -95,14 +95,14 @@ class ChangeUnpacker:
         ], None
 
     def flat_rows(self, row: Row) -> tuple[list[Row], InvalidValue | None]:
-        """Like ``rows``, for a change that ExtractNewRecordState has flattened."""
+        """Returns the rows and any error for an event flattened by ExtractNewRecordState."""
         is_delete = row.get("__deleted") in ("true", True) or row.get("__op") == "d"
         if row.get("__op") == "r":
             row[SNAPSHOT] = row.get("__source_snapshot")
         if self._flag is None:
             return ([] if is_delete else [row]), None
         if self._flag not in row and (is_delete or row.get("__op") == "u"):
-            hint = "Remove the transform ExtractNewRecordState."
+            hint = "Remove the ExtractNewRecordState transform."
             return [row], InvalidValue("before_image needs the whole change event", hint)
         return [row], None
 
@@ -111,7 +111,7 @@ class ChangeUnpacker:
     ) -> InvalidValue | None:
         operation = change["op"]
         if operation == "t":
-            hint = "Its rows still count. Use DELETE instead of TRUNCATE, or reload the source."
+            hint = "Features still include its rows. Use DELETE instead, or reload the source."
             return InvalidValue("the table was truncated", hint)
         if self._flag and before is None and operation in ("u", "d"):
             hint = _BEFORE_HINTS.get(connector_of(change), FULL_IDENTITY)
@@ -128,22 +128,23 @@ class ChangeUnpacker:
         defaults: Mapping[str, Any],
         keys: Callable[[], Collection[str]],
     ) -> bool:
-        """Whether Debezium made up the other columns of a deleted row, from nulls and defaults.
+        """Returns whether a deleted row appears to contain only its primary key.
 
-        The event does not say so, and a real row that has nothing else looks the same.
+        Debezium pads such rows with nulls and defaults. The check is a heuristic, because a real
+        row of nulls and defaults looks identical.
         """
         if change["op"] != "d" or connector_of(change) not in ("postgresql", ""):
             return False
-        blank = {name for name, value in before.items() if _is_zero(value)}
-        if self._event_time in blank:
+        blank_columns = {name for name, value in before.items() if _is_zero(value)}
+        if self._event_time in blank_columns:
             return True
-        blank |= {name for name, value in before.items() if value == defaults.get(name)}
-        if blank.isdisjoint(self._columns):
+        blank_columns |= {name for name, value in before.items() if value == defaults.get(name)}
+        if blank_columns.isdisjoint(self._columns):
             return False
-        filled = before.keys() - blank
+        populated_columns = before.keys() - blank_columns
         if not (key := set(keys())):
-            return len(filled) <= 1
-        return filled <= key and not self._columns.isdisjoint(blank - key)
+            return len(populated_columns) <= 1
+        return populated_columns <= key and not self._columns.isdisjoint(blank_columns - key)
 
 
 def _image(row: Any) -> Row | None:

@@ -1,4 +1,4 @@
-"""Converts decoded values to the type that a source declares for their column."""
+"""Converts decoded values to a source's declared column types."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _DECIMAL_HINT = (
 
 
 class ColumnReader:
-    """Reads one column. ``table`` is the encoding of rows from a relational database."""
+    """Extracts and converts one column. ``table`` is set for relational database rows."""
 
     def __init__(self, name: str, dtype: DType, format: Format, table: Encoding | None) -> None:
         self._name, self._dtype = name, dtype
@@ -63,7 +63,7 @@ class ColumnReader:
         }
 
     def __call__(self, rows: list[Row]) -> list[Any]:
-        """The column's value in each row, as the log stores it, or ``InvalidValue``."""
+        """Returns each row's value in the log's representation, or ``InvalidValue``."""
         values = values_of(rows, self._name)
         if self._name.endswith(".$date"):
             values = [{"$date": value} for value in values]
@@ -83,8 +83,10 @@ class ColumnReader:
         if not self._replacements.keys().isdisjoint(values):
             values = [self._replacements.get(text, text) for text in values]
         if dtype in ("float", "int"):
-            is_likely = self._hides_decimals and not self._column.decimal
-            values = [_reject_base64(v) if is_likely or str(v)[-1:] == "=" else v for v in values]
+            may_be_base64 = self._hides_decimals and not self._column.decimal
+            values = [
+                _reject_base64(v) if may_be_base64 or str(v)[-1:] == "=" else v for v in values
+            ]
         return by_group(list(map(type, values)), values, partial(self._convert, dtype))
 
     def _convert(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
@@ -99,15 +101,15 @@ class ColumnReader:
         return cast_values(self._column, values, dtype)
 
     def _read_nested(self, dtype: DType, values: list[Any]) -> list[Any]:
-        is_map, inner = dtype.startswith("map<"), element_of(dtype)
+        is_map, element_type = dtype.startswith("map<"), element_of(dtype)
         containers = [_try_convert(_map if is_map else _list, value, dtype) for value in values]
         items: list[Any] = []
         for container in containers:
             if type(container) is not InvalidValue:
                 items += container.values() if is_map else container
-        if inner == "float":  # embeddings may have flags among their numbers
+        if element_type == "float":  # embeddings may mix booleans with numbers
             items = [float(item) if type(item) is bool else item for item in items]
-        converted = iter(self._read(inner, items))
+        converted = iter(self._read(element_type, items))
 
         def refill(container: Any) -> Any:
             elements = list(islice(converted, len(container)))
@@ -119,7 +121,7 @@ class ColumnReader:
 
 
 def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
-    """A fast test for values that need no conversion."""
+    """Returns whether the values already match ``dtype``, so conversion can be skipped."""
     if kind is int:
         return dtype == "int" and min(values) >= -(2**63) and max(values) < 2**63
     if kind is str:
@@ -140,9 +142,7 @@ def _try_convert(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any
     try:
         return convert(value)
     except (ArithmeticError, KeyError, TypeError, ValueError):
-        return InvalidValue(
-            f"{value!r} is not {dtype}", "Correct the source's schema, or the producer."
-        )
+        return InvalidValue(f"{value!r} is not {dtype}", "Fix the source's schema or the producer.")
 
 
 def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
@@ -196,9 +196,9 @@ def _exact_int(number: float) -> int | None:
 
 def _iso_text(ticks: logical.Ticks) -> str:
     seconds, nanos = divmod(ticks * ticks.nanos, 10**9)
-    moment = datetime(1970, 1, 1) + timedelta(seconds=seconds)  # noqa: DTZ001  the Z follows
+    timestamp = datetime(1970, 1, 1) + timedelta(seconds=seconds)  # noqa: DTZ001  the Z follows
     fraction = f".{nanos:09}".removesuffix("000").removesuffix("000") if nanos else ""
-    return f"{moment.isoformat()}{fraction}Z"
+    return f"{timestamp.isoformat()}{fraction}Z"
 
 
 _FOR_TYPE: Mapping[tuple[type, DType], Callable[[Any], Any]] = {

@@ -37,7 +37,7 @@ LABELS: Mapping[str, type] = {
     "io.debezium.time.IsoTimestamp": logical.LocalText,
     **{f"io.debezium.time.{name}": logical.Span for name in _SPANS},
 }
-"""The label for each logical type of Kafka Connect and Debezium."""
+"""Maps Kafka Connect and Debezium logical type names to wrapper classes."""
 _DECIMAL = "org.apache.kafka.connect.data.Decimal"
 _SCHEMALESS = Encoding("Set value.converter.schemas.enable=true.", hides_decimals=True)
 
@@ -54,7 +54,7 @@ def parse_message(text: bytes) -> Decoded:
 
 
 def json_schema_parser(schema: str) -> Parse:
-    """The parser for a JSON Schema. Only those written by Kafka Connect have logical types."""
+    """Builds a parser for a JSON Schema, applying any Kafka Connect logical types."""
     if not any(f'"{name}"' in schema for name in ("connect.index", _DECIMAL, *LABELS)):
         return parse_message
     root = orjson.loads(schema)
@@ -63,7 +63,7 @@ def json_schema_parser(schema: str) -> Parse:
 
 
 def _from_json_schema(root: Any, schema: Any, followed: tuple[str, ...] = ()) -> _Schema:
-    """A part of a JSON Schema in Kafka Connect's form. Recursive references are followed once."""
+    """Converts a JSON Schema to a Kafka Connect schema, expanding recursive references once."""
     if not isinstance(schema, dict):
         return {}
     convert = partial(_from_json_schema, root, followed=followed)
@@ -99,7 +99,7 @@ def _fields(schema: _Schema) -> dict[str, _Schema]:
 
 
 def _compile(schema: _Schema) -> _Label | None:
-    """The function that labels values of a schema; None if they need no label."""
+    """Builds a function that applies a schema's logical types, or returns None if it has none."""
     if label := LABELS.get(schema.get("name", "")):
         return partial(_add_label, label)
     if schema.get("name") == _DECIMAL:

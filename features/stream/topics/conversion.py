@@ -19,7 +19,7 @@ from tondo.features.stream.topics.keys import key_text
 from tondo.features.stream.topics.logical import Encoding, InvalidValue, Micros
 
 _METADATA = "kafka"
-_NO_TIME_HINT = "Check that event_time= names a field that every message has."
+_NO_TIME_HINT = "Set event_time= to a field that is present in every message."
 
 
 class Message(NamedTuple):
@@ -38,7 +38,7 @@ class Message(NamedTuple):
 
 
 class MessageConverter:
-    """Converts the messages of one source. No message affects the result of another."""
+    """Converts a source's Kafka messages to typed rows, each message independently."""
 
     def __init__(self, source: Source, decode: Decode) -> None:
         self._source = source
@@ -56,12 +56,12 @@ class MessageConverter:
         return message.is_appended or self._source.available_at != APPENDED
 
     def __call__(self, messages: Sequence[Message]) -> list[list[Row]]:
-        """The rows of each message, in the source's types; none for a tombstone.
+        """Returns a list of typed rows for each message. The list is empty for a tombstone.
 
-        Rows omit the fields that their message lacks. A message that does not fit has exactly
-        one row, with the reason in ``PROBLEM`` and the values that could be read.
+        Fields missing from a message are omitted from its rows. An invalid message produces a
+        single row that contains the readable values, with the error under ``PROBLEM``.
 
-        Raises Unavailable if the schema registry cannot be used.
+        Raises Unavailable if the schema registry is unavailable.
         """
         self._decode.forget_failures()
         rows, tables, ends = list[Row](), list[Encoding | None](), list[int]()
@@ -85,7 +85,7 @@ class MessageConverter:
         )
 
     def _unpack(self, message: Message) -> tuple[list[Row], Encoding | None, InvalidValue | None]:
-        """The untyped rows, their encoding if they are from a relational table, and any problem."""
+        """Decodes a message into (untyped rows, table encoding or None, error or None)."""
         if message.value is None:
             return [], None, None
         try:
@@ -109,7 +109,7 @@ class MessageConverter:
             return (
                 [{}],
                 None,
-                InvalidValue(what, getattr(error, "hint", "") or "Check its producer."),
+                InvalidValue(what, getattr(error, "hint", "") or "Check the topic's producer."),
             )
 
     def _with_metadata(self, row: Row, message: Message) -> Row:
@@ -157,7 +157,7 @@ class MessageConverter:
 
 
 def _has_field(record: Row, name: str) -> bool:
-    """Whether a record has a field, which may be nested, or an explicit null in its place."""
+    """Returns whether a dotted field exists in a record or has an explicitly null parent."""
     if name in record:
         return True
     top, _, rest = name.partition(".")

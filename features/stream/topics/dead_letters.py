@@ -1,4 +1,4 @@
-"""Stores messages in dead letters, and reads them back for a replay."""
+"""Encodes Kafka messages as dead letters and loads them for replay."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class DeadLetters:
         self._topic = parse_topic_url(source.name, str(source.topic)).topic
 
     def describe(self, message: Message, number: int) -> dict[str, Any]:
-        """The message's position and raw bytes, encoded for the log."""
+        """Returns a message's position and raw bytes as dead letter columns for the log."""
         headers = [(n, v if v is None else v.decode("latin-1")) for n, v in message.headers]
         return {
             columns.TOPIC: self._topic,
@@ -50,12 +50,14 @@ class DeadLetters:
         if columns.NUMBER not in self._lake.describe(self._table).schema.names:
             return  # earlier releases did not keep messages
         bits = unpack(replayed) if replayed else b""
-        stored = self._scan([columns.NUMBER], first).column(0).to_pylist()
-        numbers = sorted(n for n in stored if n // 8 >= len(bits) or not bits[n // 8] >> n % 8 & 1)
+        stored_numbers = self._scan([columns.NUMBER], first).column(0).to_pylist()
+        numbers = sorted(
+            n for n in stored_numbers if n // 8 >= len(bits) or not bits[n // 8] >> n % 8 & 1
+        )
         for start in range(0, len(numbers), _PAGE):
             page = numbers[start : start + _PAGE]
-            last = Condition(columns.NUMBER, "<=", page[-1])
-            messages = _messages(self._scan(columns.COLUMNS.names, page[0], last))
+            upper_bound = Condition(columns.NUMBER, "<=", page[-1])
+            messages = _messages(self._scan(columns.COLUMNS.names, page[0], upper_bound))
             yield {number: messages[number] for number in page if number in messages}
 
     def _scan(self, names: Sequence[str], first: int, *conditions: Condition) -> pa.Table:

@@ -1,4 +1,4 @@
-"""Finds the schema of a message, in its prefix or a header, and decodes the message with it."""
+"""Decodes Kafka messages using the schema id in their prefix or headers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Decode:
     def parse(self, data: bytes, headers: Headers, part: str = "value") -> Decoded:
         """Decodes the "value" or the "key" of a message.
 
-        Raises Unavailable if a retry may help. Any other error is the fault of the message.
+        Raises Unavailable for a retryable failure. Any other error means the message is invalid.
         """
         header = dict(headers).get(f"__{part}_schema_id") if headers else None
         if header and (self._registry or not data.lstrip().startswith(b"{")):
@@ -41,7 +41,7 @@ class Decode:
         return (self._parsers.get(prefix) or self._load(prefix))(data[size:])
 
     def forget_failures(self) -> None:
-        """Allows missing schemas to be requested again."""
+        """Clears cached schema failures, so that the lookups are retried."""
         self._failures.clear()
 
     def _load(self, prefix: bytes) -> Parse:
@@ -61,7 +61,7 @@ class Decode:
 
 
 def decoder(registry: Registry | None) -> Decode:
-    """A decoder for JSON and, with a registry, for Avro, JSON Schema and Protobuf."""
+    """Creates a decoder for JSON. With a registry, it also reads Avro, JSON Schema and Protobuf."""
     return Decode(registry)
 
 

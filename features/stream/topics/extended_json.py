@@ -14,9 +14,9 @@ _UUID_SUBTYPE = 4
 
 
 def unwrap(value: Mapping[str, Any]) -> Any:
-    """The value that an object such as ``{"$oid": …}`` stands for.
+    """Converts an Extended JSON wrapper, such as ``{"$oid": …}``, to a Python value.
 
-    Raises an error, such as ValueError, for any other object.
+    Raises an error such as KeyError or ValueError if the object is not a supported wrapper.
     """
     if "$binary" in value:
         return _binary(value)

@@ -1,8 +1,8 @@
-"""Copies each message of a topic exactly once into an event log, even if processes die.
+"""Copies a topic's messages into an event log exactly once, even across crashes.
 
-The last row of each append is not an event: it has the feed's progress. Appends are atomic, and
-erasures never touch this row, so a new process continues from the log's last row. Messages from
-before the source was connected go to the lake, if the time of their append is known.
+Each append ends with a marker row that stores the feed's progress. Appends are atomic and markers
+are never erased, so a new process can resume from the log's last row. Messages that predate the
+source are backfilled directly into the lake if their availability time is known.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ class FeedReader(Protocol):
 
 
 class TopicFeed:
-    """Feeds one partition of a log with the topic's partition of the same number.
+    """Copies messages from the assigned topic partitions into one log partition.
 
-    If the topic has more partitions than the log, a log's partition gets several. After an error,
-    the next call continues from what is stored. Only ``report`` is safe for other threads.
+    Topic partitions are assigned modulo the log's partition count. After an error, the next call
+    resumes from the stored progress. Only ``report`` is thread-safe.
     """
 
     def __init__(
@@ -82,16 +82,16 @@ class TopicFeed:
         return self._is_connected and (has_moved or self._reader.is_at_end())
 
     def step(self) -> int:
-        """Copies the available messages, and returns how many rows they added to the log.
+        """Copies the available messages and returns the number of rows appended.
 
-        Waits for a moment if there are none. Raises Stopped if an operator must intervene.
+        Blocks briefly if the topic is idle. Raises Stopped if an operator must intervene.
         """
         with self._reconnect_on_error():
             if not self._is_connected:
                 self._connect()
             if (first := self._progress.replay_from) is not None:
                 if self._progress.has_history:
-                    time.sleep(_WAIT_S)  # the worker lands the run, and then calls replay
+                    time.sleep(_WAIT_S)  # the worker stores the dead letters, then calls replay
                 else:
                     self._replay_from(first)
                 return 0
@@ -109,20 +109,26 @@ class TopicFeed:
             return self._copy(messages, self._reader.reached())
 
     def replay(self, first: int = 0) -> dict[str, Any]:
-        """Retries the landed dead letters, starting at number ``first``.
+        """Retries the dead letters in the lake, starting at sequence number ``first``.
 
-        Returns how many were ``replayed``, how many are ``left``, and frequent ``reasons``.
+        Returns a dict with the ``replayed`` and ``left`` counts and the most common failure
+        ``reasons``.
         """
         with self._reconnect_on_error():
             self.settle()
             if not self._progress.has_history:
                 raise Unavailable("the topic's history is still being read", "Run `tondo status`.")
-            before = self._progress.counts.replayed
+            replayed_before = self._progress.counts.replayed
             reasons = self._replay_from(first)
-        if not first and (gone := self._progress.counts.dead_letters - reasons.total()) > 0:
-            reasons["erased, expired, or among the dead letters of an earlier table"] = gone
+        if (
+            not first
+            and (missing_count := self._progress.counts.dead_letters - reasons.total()) > 0
+        ):
+            reasons["erased, expired, or among the dead letters of an earlier table"] = (
+                missing_count
+            )
         return {
-            "replayed": self._progress.counts.replayed - before,
+            "replayed": self._progress.counts.replayed - replayed_before,
             "left": self._progress.counts.dead_letters,
             "reasons": dict(reasons.most_common(_MAX_REASONS)),
         }
@@ -130,7 +136,7 @@ class TopicFeed:
     def resume(self, start: str = "", *, dry_run: bool = False) -> list[str]:
         """Resumes a stopped feed, acknowledges its notices, and returns the actions taken.
 
-        Raises BadInput if offsets are no longer valid, and ``start`` does not name new ones.
+        Raises BadInput if the stored offsets are invalid and ``start`` does not replace them.
         """
         self._is_connected = False
         progress, ends = self._inspect()
@@ -179,7 +185,7 @@ class TopicFeed:
             self._load()
 
     def close(self) -> None:
-        """Closes the connections to the brokers, and lets others append to the log."""
+        """Closes the broker connections and releases the log for other writers."""
         try:
             self._reader.close()
         finally:
@@ -200,7 +206,11 @@ class TopicFeed:
             self._copy(self._waiting, self._reader.reached(), ends_history=is_at_end)
 
     def _copy(
-        self, messages: Sequence[Message], reached: Mapping[int, int], *, ends_history: bool = False
+        self,
+        messages: Sequence[Message],
+        end_offsets: Mapping[int, int],
+        *,
+        ends_history: bool = False,
     ) -> int:
         progress, self._waiting = deepcopy(self._progress), []
         batch = self._accounting.take(messages, progress)
@@ -209,7 +219,7 @@ class TopicFeed:
         elif not (batch.stop or any(cursor.rewound for cursor in progress.cursors.values())):
             progress.has_history |= ends_history
             for partition, cursor in progress.cursors.items():
-                cursor.next = max(cursor.next, reached.get(partition, 0))
+                cursor.next = max(cursor.next, end_offsets.get(partition, 0))
         self._save(progress, batch)
         if messages:
             self._reader.show(progress.positions)
@@ -228,7 +238,7 @@ class TopicFeed:
         return reasons
 
     def _replay(self, page: Mapping[int, Message]) -> list[str]:
-        """Copies the messages that are now valid, and returns why the others failed."""
+        """Copies the messages that are now valid, and returns the remaining failure reasons."""
         progress, batch, numbers, reasons = deepcopy(self._progress), Batch(), [], []
         converted = self._accounting.convert([*page.values()], is_history=not progress.has_history)
         for number, rows in zip(page, converted, strict=True):
@@ -257,7 +267,7 @@ class TopicFeed:
             rows = [*batch.rows, {POSITIONS: progress.to_data()}]
             self._log_end = self._log.append(self._partition, rows)
         else:
-            raise Conflict("another process has copied messages of this partition", "Try again.")
+            raise Conflict("another process has copied messages into this partition", "Try again.")
         self._progress = progress
 
     def _has_changed(self, *, is_idle: bool) -> bool:
@@ -272,8 +282,8 @@ class TopicFeed:
         progress, ends = self._inspect()
         self._save(progress)
         if progress.has_history:
-            marked = self._history.progress()
-            if not marked.has_history or marked.topic != progress.topic:
+            lake_progress = self._history.progress()
+            if not lake_progress.has_history or lake_progress.topic != progress.topic:
                 self._history.add([], [], progress)  # the source has another table or topic
         offsets.require_continuity(self._source, progress, self._topic_info[0])
         starts = progress.positions
@@ -302,6 +312,10 @@ class TopicFeed:
     def _load(self) -> None:
         self._log.append(self._partition, [])  # settles earlier appends
         end = self._log.end(self._partition)
-        stored = self._log.read(self._partition, end - 1, 1)[0].row.get(POSITIONS) if end else None
-        self._progress = FeedProgress.from_data(stored) if stored else self._history.progress()
+        progress_data = (
+            self._log.read(self._partition, end - 1, 1)[0].row.get(POSITIONS) if end else None
+        )
+        self._progress = (
+            FeedProgress.from_data(progress_data) if progress_data else self._history.progress()
+        )
         self._log_end = end

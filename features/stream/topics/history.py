@@ -28,9 +28,9 @@ _ANY_MARK = re.compile(rf"{re.escape(MARK_PREFIX)}(.+)\.\d+\.topic")
 
 
 class TopicHistory:
-    """Adds the messages of one partition's feed to the lake, each once.
+    """Backfills one feed's historical messages into the lake exactly once.
 
-    ``tolerance`` is how far in the future an event may claim to become known, in µs.
+    ``tolerance`` is how far in the future an event's available_at may be, in µs.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class TopicHistory:
         self._mark = history_mark(source, partition)
 
     def progress(self) -> FeedProgress:
-        """The stored progress, with the dead letters that an interrupted ``add`` has left."""
+        """Loads the stored progress, counting dead letters written by an interrupted ``add``."""
         progress = read_progress(self._lake, self.source, self._mark)
         if progress.has_history or not progress.topic:
             return progress
@@ -50,15 +50,15 @@ class TopicHistory:
         for page in self.letters.pages(counts.next_letter):
             for number, message in page.items():
                 progress.cursors[message.partition].set_aside.append(message.offset)
-                added = number + 1 - counts.next_letter
-                counts.messages += added
-                counts.dead_letters += added
+                new_letters = number + 1 - counts.next_letter
+                counts.messages += new_letters
+                counts.dead_letters += new_letters
         return progress
 
     def other_copies(self, topic: str) -> dict[str, int]:
-        """The other streams that read the topic with this id into the table.
+        """Returns the other streams that copy this topic id into the same table.
 
-        Each has a number that grows whenever it adds rows.
+        Each stream name maps to a counter that increases whenever the stream adds rows.
         """
         if self.source.table not in self._lake.tables():
             return {}
@@ -75,7 +75,10 @@ class TopicHistory:
     def add(
         self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: FeedProgress
     ) -> None:
-        """Adds the rows of messages with these times, together with the progress after them."""
+        """Commits rows to the lake together with the feed's updated progress.
+
+        ``times`` contains each row's message timestamp in UTC µs.
+        """
         mark = orjson.dumps(to.to_data())
         self._lake.create(source_table(self.source))
         accepted: Any = []
@@ -112,7 +115,7 @@ def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
         if current != previous:
             previous, deadline = current, time.monotonic() + timeout_s
         if time.monotonic() > deadline:
-            message = f"the earlier messages of {source.topic} have not all been read"
+            message = f"timed out waiting for the historical messages in {source.topic}"
             raise Unavailable(message, "Run `tondo status` to see why.")
         time.sleep(_PAUSE_S)
 

@@ -1,4 +1,4 @@
-"""Reads the key of a message as text, for the column ``kafka.key``."""
+"""Decodes message keys as strings for the ``kafka.key`` column."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
 _AS_TEXT = ColumnReader("key", "str", Format(), None)
 _BINARY = InvalidValue(
     "the key is neither UTF-8 text nor written with a known schema",
-    "Check stream.registry_url, or read a field of the value instead.",
+    "Check stream.registry_url, or use a field from the message value instead.",
 )
 
 
@@ -42,8 +42,8 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | InvalidValue
         return _BINARY
     fields = value if type(value) is dict else {"": value}
     parts = {name: _part(part) for name, part in fields.items()}
-    if refusals := [part for part in parts.values() if type(part) is InvalidValue]:
-        return InvalidValue(refusals[0].what, "Read a field of the value instead.")
+    if errors := [part for part in parts.values() if type(part) is InvalidValue]:
+        return InvalidValue(errors[0].what, "Use a field from the message value instead.")
     key_value = parts.popitem()[1] if len(parts) == 1 else parts
     return (
         key_value

@@ -1,7 +1,7 @@
 """Wrapper types that preserve a decoded value's logical type, such as a timestamp's unit.
 
-Decoders only label values. They are converted later, if the source reads them, and to the type that
-it declares. So a bad value in another field does no harm.
+Decoders only wrap (label) values. Conversion happens later and only for the source's declared
+columns, so an invalid value in an unused field is harmless.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any, ClassVar
 
 @dataclass(frozen=True, slots=True)
 class Encoding:
-    """The information that a message format preserves about database columns.
+    """Describes the database column information that a message format preserves.
 
-    ``settings`` is the hint for a value whose type the format lost; it is empty if types are kept.
-    ``defaults`` has the default values of the columns, where they are known.
+    ``settings`` is a hint for configuring the connector to preserve types, or empty if it already
+    does. ``defaults`` contains the known column defaults.
     """
 
     settings: str = ""
@@ -38,39 +38,39 @@ class InvalidValue:
 
 
 class Ticks(int):
-    """A time as a count since 1970, in units of ``nanos`` nanoseconds."""
+    """A timestamp counted from the Unix epoch in units of ``nanos`` nanoseconds."""
 
     nanos: ClassVar[int]
 
 
 class Millis(Ticks):
-    """An instant in milliseconds."""
+    """A Unix timestamp in milliseconds."""
 
     nanos = 10**6
 
 
 class Micros(Ticks):
-    """An instant in microseconds."""
+    """A Unix timestamp in microseconds."""
 
     nanos = 10**3
 
 
 class Nanos(Ticks):
-    """An instant in nanoseconds."""
+    """A Unix timestamp in nanoseconds."""
 
     nanos = 1
 
 
 class ConnectTimestamp(Millis):
-    """Kafka Connect's timestamp. It is an instant, but Debezium uses it for local times."""
+    """A Kafka Connect timestamp. Nominally UTC, but Debezium uses it for local times."""
 
 
 class ProtobufTimestamp(Nanos):
-    """Protobuf's timestamp, to which Kafka Connect converts its own."""
+    """A Protobuf Timestamp, which Kafka Connect also uses to encode its timestamps."""
 
 
 class Local(Ticks):
-    """A time without a zone."""
+    """A naive timestamp, without a time zone."""
 
 
 class LocalMillis(Local, Millis):
@@ -86,29 +86,29 @@ class LocalNanos(Local, Nanos):
 
 
 class Days(Local):
-    """A date."""
+    """A date, as days since the Unix epoch."""
 
     nanos = 86_400 * 10**9
 
 
 class Span(int):
-    """A duration or a time of day, which must not be mistaken for a time since 1970."""
+    """A duration or time of day, wrapped so that it is not mistaken for a Unix timestamp."""
 
 
 class LocalText(str):
-    """A local time in ISO 8601, to which Debezium appended a Z."""
+    """A naive ISO 8601 timestamp with a misleading "Z" suffix added by Debezium."""
 
     __slots__ = ()
 
 
 class UuidText(str):
-    """Text that should be a UUID."""
+    """A string that its schema declares as a UUID."""
 
     __slots__ = ()
 
 
 class SecondsText(str):
-    """Protobuf's duration, as in its JSON: 1.5s."""
+    """A Protobuf Duration in its JSON format, such as "1.5s"."""
 
     __slots__ = ()
 
@@ -126,6 +126,6 @@ class Composite(dict[str, Any]):
 
 
 def scaled_decimal(unscaled: bytes, scale: int) -> Decimal:
-    """The exact decimal for a big-endian two's complement integer and its scale."""
+    """Decodes an exact Decimal from a big-endian two's complement integer and a scale."""
     sign, digits, _ = Decimal(int.from_bytes(unscaled, "big", signed=True)).as_tuple()
     return Decimal((sign, digits, -scale))

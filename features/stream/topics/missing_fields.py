@@ -17,7 +17,7 @@ _ALERT_THRESHOLD = 100
 def count_missing(
     source: Source, events: Sequence[Mapping[str, Any]], progress: FeedProgress
 ) -> None:
-    """Adds events, in the order of their arrival, to the counts in ``progress``."""
+    """Updates the missing field counts in ``progress``. Events must be in arrival order."""
     for name in _required_fields(source) if events else ():
         has_field = [name in event for event in reversed(events)]
         if count := has_field.count(False):
@@ -37,7 +37,7 @@ def missing_counts(source: Source, progress: FeedProgress) -> dict[str, int]:
 
 
 def missing_alert(source: Source, progress: FeedProgress) -> str:
-    """The alert for fields that no recent event has; empty if there is none."""
+    """Returns an alert about fields missing from all recent events, or an empty string."""
     names = [
         n for n in _required_fields(source) if progress.missing_runs.get(n, 0) >= _ALERT_THRESHOLD
     ]

@@ -1,6 +1,7 @@
-"""Computes a MongoDB document after an update, from the old one and the update's description.
+"""Reconstructs an updated MongoDB document from its pre-image and update description.
 
-By default Debezium looks the new document up later, when it may have changed again or be gone.
+By default, Debezium fetches the updated document later, when it may already have been modified
+again or deleted.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ def apply_update(before: dict[str, Any], description: Mapping[str, Any]) -> dict
 
 
 def _locate(parent: Any, path: str) -> tuple[Any, Any]:
-    """The object or array that a path such as ``items.0.price`` ends in, and the key there."""
+    """Resolves a dotted path such as ``items.0.price`` to its parent container and key."""
     name, _, rest = path.partition(".")
     if isinstance(parent, list):
         index = int(name)

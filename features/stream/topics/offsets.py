@@ -13,11 +13,11 @@ from tondo.features.stream.topics.progress import Cursor, FeedProgress
 
 EARLIEST, LATEST = "earliest", "latest"
 Ends = Mapping[int, tuple[int, int]]
-"""For each partition, its first offset and the one after its last."""
+"""The [start, end) offset range of each partition."""
 
 
 class Stopped(BadInput):
-    """The stream cannot continue until its source changes, or somebody resumes it."""
+    """The stream is blocked until its source is updated or an operator resumes it."""
 
 
 def signature(message: Message) -> list[int]:
@@ -26,7 +26,7 @@ def signature(message: Message) -> list[int]:
 
 
 def compare(progress: FeedProgress, ends: Ends) -> None:
-    """Adds new partitions, and records messages that were removed or offsets that went back."""
+    """Reconciles ``progress`` with the topic, recording new partitions, gaps and rewinds."""
     for partition, (first, end) in ends.items():
         is_added = 0 < progress.partitions <= partition
         cursor = progress.cursors.setdefault(partition, Cursor(0 if is_added else first))
@@ -44,7 +44,7 @@ def compare(progress: FeedProgress, ends: Ends) -> None:
 
 
 def compare_copies(source: Source, progress: FeedProgress, copies: dict[str, int]) -> None:
-    """Records another stream that has added the topic's messages to the table in the meantime."""
+    """Records whether another stream has since copied this topic into the same table."""
     previous = progress.other_copies
     if previous is None:  # an earlier release did not record them
         previous = copies if progress.topic else {}
@@ -56,7 +56,7 @@ def compare_copies(source: Source, progress: FeedProgress, copies: dict[str, int
 
 
 def require_continuity(source: Source, progress: FeedProgress, topic: str) -> None:
-    """Raises Stopped if the stored positions no longer mean the same messages."""
+    """Raises Stopped if resuming from the stored offsets could lose or duplicate messages."""
     command = f"tondo features resume {source.name} --from"
     if progress.copied_by:
         raise Stopped(
@@ -64,12 +64,12 @@ def require_continuity(source: Source, progress: FeedProgress, topic: str) -> No
             f"{progress.copied_by}, and they would count twice",
             f"Keep that name, or use a new table. Or, once {progress.copied_by} is deleted, run "
             f"`{command} 0:OFFSET,1:OFFSET…` with the offsets of its consumer group, or skip all "
-            f"waiting messages with `--from {LATEST}`.",
+            f"unread messages with `--from {LATEST}`.",
         )
     if progress.topic != topic:
         raise Stopped(
             f"{source.topic} is not the topic that was read before: it was recreated or replaced, "
-            "and any messages that were still waiting in the old one are lost",
+            "and any unread messages in the old topic are lost",
             f"If all its messages are new, run `{command} {EARLIEST}`. If they are copies of "
             f"earlier ones, run `{command} {LATEST}`.",
         )
@@ -114,7 +114,7 @@ def move(source: Source, progress: FeedProgress, topic: str, ends: Ends, start: 
         if ids == {"kafka.offset"} and offset < old_positions.get(partition, 0):
             raise BadInput(
                 f"partition {partition} reuses offsets, so new messages would look like duplicates",
-                "Remove event_id from the source, and apply it first.",
+                "Remove event_id from the source and apply the change before resuming.",
             )
         if not (is_takeover and explicit_offsets):  # the other source has read what comes before
             _skip_to(offset, progress.cursors[partition], progress)
@@ -125,10 +125,12 @@ def move(source: Source, progress: FeedProgress, topic: str, ends: Ends, start: 
 
 def _switch_topic(progress: FeedProgress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
     """Resets the progress to the start of a new topic, and records any lost messages."""
-    lost = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
-    if lost and progress.topic != topic:
-        progress.counts.unread += lost
-        progress.notices["old topic"] = f"at least {lost:,} offsets of the old topic were not read."
+    lost_count = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
+    if lost_count and progress.topic != topic:
+        progress.counts.unread += lost_count
+        progress.notices["old topic"] = (
+            f"at least {lost_count:,} offsets of the old topic were not read."
+        )
     progress.topic, progress.copied_by = topic, ""
     progress.cursors = {p: Cursor(0 if is_all_new else first) for p, (first, _) in ends.items()}
     compare(progress, ends)
@@ -149,6 +151,6 @@ def parse_offsets(start: str) -> dict[int, int]:
 
 
 def _skip_to(offset: int, cursor: Cursor, progress: FeedProgress) -> None:
-    counted = sum(cursor.next <= each < offset for each in cursor.set_aside)
-    progress.counts.unread += max(0, offset - cursor.next) - counted
+    dead_letter_count = sum(cursor.next <= each < offset for each in cursor.set_aside)
+    progress.counts.unread += max(0, offset - cursor.next) - dead_letter_count
     cursor.next = offset

@@ -12,7 +12,7 @@ _URL_PATTERN = re.compile(r"kafka://(?P<servers>[\w.:,\[\]-]+)/(?P<topic>[\w.-]{
 
 
 class TopicAddress(NamedTuple):
-    """The brokers, separated by commas, and the name of the topic."""
+    """A comma-separated list of brokers and a topic name."""
 
     servers: str
     topic: str

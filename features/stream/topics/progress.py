@@ -1,6 +1,6 @@
-"""A feed's position in its topic, and its message counts.
+"""Tracks a feed's topic offsets and message counts.
 
-It is stored atomically with the rows that it describes, so it stays exact when a process dies.
+Progress is committed atomically with the copied rows, so it remains exact after a crash.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _FORMAT = 2
 class MessageCounts:
     """Message counts: ``messages`` is the sum of events, tombstones and dead letters.
 
-    ``replayed`` messages were dead letters before. ``unread`` counts the offsets that retention
+    ``replayed`` counts recovered dead letters. ``unread`` counts the offsets that retention
     removed or an operator skipped.
     """
 
@@ -31,13 +31,13 @@ class MessageCounts:
 
     @property
     def next_letter(self) -> int:
-        """The number that the next dead letter gets."""
+        """The sequence number for the next dead letter."""
         return self.dead_letters + self.replayed
 
 
 @dataclass(slots=True)
 class Cursor:
-    """The state of one partition of the topic."""
+    """A feed's read state for one topic partition."""
 
     next: int = 0
     last: list[int] = field(default_factory=list)
@@ -45,7 +45,7 @@ class Cursor:
     misfits: int = 0
     """The number of consecutive malformed messages."""
     first_misfit: int = 0
-    """The dead letter number of the first of the consecutive malformed messages."""
+    """The dead letter number at which the current streak of malformed messages started."""
     tolerated_until: int = 0
     """Messages before this offset do not stop the stream."""
     set_aside: list[int] = field(default_factory=list)
@@ -53,7 +53,7 @@ class Cursor:
     rewound: str = ""
     """The evidence that offsets moved backward, stored because new messages can hide it."""
     end: int = 0
-    """An offset that the partition is known to have reached."""
+    """A lower bound on the partition's end offset."""
     late: int = 0
     """The number of consecutive late messages."""
     is_in_snapshot: bool | None = None
@@ -64,12 +64,12 @@ class Cursor:
 
 @dataclass(slots=True)
 class FeedProgress:
-    """The state of a feed. ``topic`` is the topic's id; empty before the first connection."""
+    """A feed's persistent state. ``topic`` is the topic id, or empty before it first connects."""
 
     topic: str = ""
     cursors: dict[int, Cursor] = field(default_factory=dict)
     has_history: bool = False
-    """Whether the messages from before the first connection are in the lake."""
+    """Whether the backfill of historical messages into the lake is complete."""
     counts: MessageCounts = field(default_factory=MessageCounts)
     notices: dict[str, str] = field(default_factory=dict)
     """Unacknowledged warnings about lost or repeated messages, by kind."""
@@ -80,9 +80,9 @@ class FeedProgress:
     partitions: int = 0
     """The topic's last known partition count; 0 if unknown."""
     other_copies: dict[str, int] | None = None
-    """The last result of ``History.other_copies``; None if unknown."""
+    """The last result of ``TopicHistory.other_copies``; None if unknown."""
     copied_by: str = ""
-    """Another stream that has copied this topic into the same table, until somebody resumes."""
+    """The name of another stream that copied this topic into the same table. Cleared on resume."""
     missing: dict[str, int] = field(default_factory=dict)
     """The number of events that lacked each field."""
     missing_runs: dict[str, int] = field(default_factory=dict)
@@ -94,7 +94,7 @@ class FeedProgress:
         return {partition: cursor.next for partition, cursor in self.cursors.items()}
 
     def to_data(self) -> dict[str, Any]:
-        """The state as JSON."""
+        """Returns the progress as a JSON-serializable dict."""
         data = asdict(self)
         cursors = {str(partition): cursor for partition, cursor in data["cursors"].items()}
         return {**data, "cursors": cursors, "format": _FORMAT}

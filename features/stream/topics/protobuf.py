@@ -28,7 +28,7 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
     file = _add(pool, _MAIN, {**references, _MAIN: text}, set())
 
     @cache
-    def plan(indexes: tuple[int, ...]) -> tuple[Any, Read]:
+    def resolve_type(indexes: tuple[int, ...]) -> tuple[Any, Read]:
         name = file.message_type[indexes[0]].name
         descriptor = pool.FindFileByName(_MAIN).message_types_by_name[name]
         for index in indexes[1:]:
@@ -38,23 +38,23 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
     def parse(payload: bytes) -> Decoded:
         try:
             indexes, start = _indexes(payload)
-            kind, read = plan(indexes)
-            return read(kind.FromString(payload[start:])), _ENCODING
+            message_class, read = resolve_type(indexes)
+            return read(message_class.FromString(payload[start:])), _ENCODING
         except (DecodeError, IndexError) as error:
             raise BadInput(f"the payload does not match its schema: {error}") from error
 
     return parse
 
 
-def _add(pool: Any, path: str, texts: Mapping[str, str], added: set[str]) -> Any:
-    """Adds a file to the pool, after its imports, and returns it."""
-    added.add(path)
-    data = b64decode(texts[path]) if path in texts else _built_in(path)
+def _add(pool: Any, path: str, descriptors: Mapping[str, str], visited_paths: set[str]) -> Any:
+    """Adds a .proto file and its imports to the pool, and returns the file's descriptor."""
+    visited_paths.add(path)
+    data = b64decode(descriptors[path]) if path in descriptors else _built_in(path)
     file = descriptor_pb2.FileDescriptorProto.FromString(data)
     file.name = path
     for dependency in file.dependency:
-        if dependency not in added:
-            _add(pool, dependency, texts, added)
+        if dependency not in visited_paths:
+            _add(pool, dependency, descriptors, visited_paths)
     if file.syntax == "proto3":
         _drop_defaults(file.message_type)
     pool.AddSerializedFile(file.SerializeToString())
@@ -62,7 +62,7 @@ def _add(pool: Any, path: str, texts: Mapping[str, str], added: set[str]) -> Any
 
 
 def _built_in(path: str) -> Any:
-    """The descriptor of a file that serializers do not register. Raises KeyError for others."""
+    """Returns the serialized descriptor of a well-known .proto file, or raises KeyError."""
     if path.startswith("confluent/"):
         import_module("confluent_kafka.schema_registry.protobuf")
     elif re.fullmatch(r"google/(protobuf|type)/\w+\.proto", path):
@@ -90,7 +90,7 @@ def _indexes(payload: bytes) -> tuple[tuple[int, ...], int]:
 
 
 def _varint(payload: bytes, position: int) -> tuple[int, int]:
-    """A zigzag-encoded number that is not negative, and the position after it."""
+    """Decodes a non-negative zigzag varint and returns (value, next position)."""
     value = 0
     for size, byte in enumerate(payload[position : position + 5]):
         value |= (byte & 0x7F) << 7 * size

@@ -1,4 +1,4 @@
-"""Turns Protobuf messages into dictionaries, with a plan that is compiled once for each type."""
+"""Converts Protobuf messages to dictionaries, compiling one reader per message type."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _NULL_OR_ZERO = InvalidValue(
 
 
 def message_reader(descriptor: Any) -> Read:
-    """The function that converts messages of a type. Unset optional fields become None."""
+    """Builds the converter for a message type. Unset optional fields become None."""
     read = _message(descriptor, {})
     fields = descriptor.fields_by_name
     is_change = all(name in fields for name in ("before", "after", "op", "source", "ts_ms"))

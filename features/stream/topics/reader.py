@@ -62,14 +62,14 @@ class TopicReader:
 
     def describe(self) -> TopicInfo:
         """Fetches the topic's metadata. Raises NotFound if the topic does not exist."""
-        seconds = self._connection.deadline().left
+        timeout_s = self._connection.deadline().left
         if self._admin is None:
             self._admin = AdminClient(self._connection.settings())
         admin = self._admin
         admin.poll(0)  # empties its queue of log messages
-        futures = admin.describe_topics(TopicCollection([self._topic]), request_timeout=seconds)
+        futures = admin.describe_topics(TopicCollection([self._topic]), request_timeout=timeout_s)
         try:
-            description = futures[self._topic].result(seconds)
+            description = futures[self._topic].result(timeout_s)
         except TimeoutError:
             raise unavailable(self._topic, "the request timed out") from None
         except KafkaException as error:
@@ -82,11 +82,11 @@ class TopicReader:
         return TopicInfo(str(description.topic_id), len(description.partitions))
 
     def ends(self, partition: int) -> tuple[int, int]:
-        """A partition's first offset, and the one after its last."""
+        """Returns a partition's [start, end) offset range."""
         with translate_kafka_errors(self._topic):
-            seconds = self._connection.deadline().left
+            timeout_s = self._connection.deadline().left
             ends = self._consumer.get_watermark_offsets(
-                TopicPartition(self._topic, partition), seconds
+                TopicPartition(self._topic, partition), timeout_s
             )
         if not ends or min(ends) < 0:
             raise unavailable(self._topic, f"the offsets of partition {partition} are unknown")
@@ -102,12 +102,12 @@ class TopicReader:
     def read(self, limit: int, seconds: float) -> list[Message]:
         """Returns up to ``limit`` messages, waiting at most ``seconds``."""
         with translate_kafka_errors(self._topic):
-            consumed = self._consumer.consume(limit, seconds)
+            raw_messages = self._consumer.consume(limit, seconds)
         if self._was_disconnected:  # the brokers may come back with other messages
             raise unavailable(self._topic, "all connections were lost")
-        self._has_read |= bool(consumed)
+        self._has_read |= bool(raw_messages)
         messages = []
-        for message in consumed:
+        for message in raw_messages:
             if (error := message.error()) is not None:
                 if error.code() == KafkaError._PARTITION_EOF:
                     self._reached[message.partition() or 0] = message.offset() or 0
@@ -116,13 +116,13 @@ class TopicReader:
                 else:
                     raise unavailable(self._topic, error.str())
                 continue
-            kind, time = message.timestamp()
+            timestamp_type, time = message.timestamp()
             messages.append(
                 Message(
                     message.partition() or 0,
                     message.offset() or 0,
                     time * MILLISECOND,
-                    kind == TIMESTAMP_LOG_APPEND_TIME,
+                    timestamp_type == TIMESTAMP_LOG_APPEND_TIME,
                     message.key() or b"",
                     message.value(),
                     _headers(message),

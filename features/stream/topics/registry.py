@@ -1,4 +1,4 @@
-"""Fetches schemas with Confluent's client, and tells a missing schema from an outage."""
+"""Fetches schemas from a Confluent schema registry, distinguishing "not found" from outages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Schema(NamedTuple):
 
 
 class Registry:
-    """A schema registry. ``credentials`` are a user and a password, if it requires them."""
+    """A schema registry client. ``credentials`` is an optional (user, password) pair."""
 
     def __init__(self, url: str, credentials: tuple[str, str] | None, timeout_s: float) -> None:
         # The feed retries, and reports the error in the meantime.
@@ -35,7 +35,7 @@ class Registry:
             self._settings["basic.auth.user.info"] = ":".join(credentials)
 
     def schema(self, schema_id: int | UUID) -> Schema:
-        """Fetches a schema. Raises BadInput if there is none, and Unavailable for other errors."""
+        """Fetches a schema. Raises BadInput if not found, and Unavailable for other errors."""
         try:
             return self._fetch(schema_id)
         except Exception as error:  # the client passes on whatever its HTTP library raises
@@ -54,30 +54,30 @@ class Registry:
         return SchemaRegistryClient(self._settings)
 
     def _fetch(self, schema_id: int | UUID) -> Schema:
-        schema, form = self._get(schema_id, None), None
+        schema, schema_format = self._get(schema_id, None), None
         if schema.schema_type == "PROTOBUF":
-            form = "serialized"
-            schema = self._get(schema_id, form)
+            schema_format = "serialized"
+            schema = self._get(schema_id, schema_format)
         if not isinstance(schema.schema_str, str):
             raise ValueError("the response has no schema")
         references: dict[str, str] = {}
         if schema.schema_type != "JSON":
-            self._collect(schema, form, references)
+            self._collect(schema, schema_format, references)
         return Schema(schema.schema_type or "AVRO", schema.schema_str, references)
 
-    def _get(self, schema_id: int | UUID, form: str | None) -> Any:
+    def _get(self, schema_id: int | UUID, schema_format: str | None) -> Any:
         self._client.clear_caches()  # they ignore the format
         if isinstance(schema_id, UUID):
-            return self._client.get_schema_by_guid(str(schema_id), fmt=form)
-        return self._client.get_schema(schema_id, fmt=form)
+            return self._client.get_schema_by_guid(str(schema_id), fmt=schema_format)
+        return self._client.get_schema(schema_id, fmt=schema_format)
 
-    def _collect(self, schema: Any, form: str | None, references: dict[str, str]) -> None:
+    def _collect(self, schema: Any, schema_format: str | None, references: dict[str, str]) -> None:
         for reference in schema.references or ():
             if reference.name not in references:
                 version = self._client.get_version(
-                    reference.subject, reference.version, deleted=True, fmt=form
+                    reference.subject, reference.version, deleted=True, fmt=schema_format
                 )
-                self._collect(version.schema, form, references)
+                self._collect(version.schema, schema_format, references)
                 references[reference.name] = version.schema.schema_str
 
     def _is_not_found(self, error: Exception) -> bool:
@@ -96,4 +96,4 @@ def _hint(error: Exception) -> str:
         return module_install_hint("confluent_kafka")
     if getattr(error, "http_status_code", None) in (401, 403):
         return "Check stream.registry_user and stream.registry_password_file."
-    return "Check stream.registry_url, and that the registry is running."
+    return "Check stream.registry_url and make sure that the registry is running."

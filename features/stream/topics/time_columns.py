@@ -1,4 +1,4 @@
-"""Converts message times to UTC µs, using the schema or else their magnitude or format."""
+"""Converts timestamps to UTC µs, inferring the unit or format if the schema omits it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tondo.features.stream.topics.logical import (
 _NUMBER = re.compile(r"\s*-?[0-9]{1,19}(?:[.,][0-9]+)?\s*")
 _UNIT_LIMITS = [limit * factor for factor in UNITS.values() for limit in (_EARLIEST, _LATEST)]
 _SIZES = sorted({0, _LAST_SERIAL, *_UNIT_LIMITS, *(10**digits for digits in range(19))})
-"""The sizes at which the meaning of a number may change."""
+"""The magnitude thresholds at which a number's inferred unit or format may change."""
 _YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in (1, 10**3, 10**6)]
 """The year 9999 in s, ms and µs. In the next smaller unit, these numbers are in January 1978."""
 _AMBIGUOUS_YEAR = InvalidValue(
@@ -46,7 +46,7 @@ _OUT_OF_RANGE = InvalidValue("the time is not in the years 1 to 9999", "Use null
 
 
 class TimeColumn:
-    """Reads a time column. ``table`` is the encoding of rows from a relational database."""
+    """Converts a timestamp column. ``table`` is set for relational database rows."""
 
     def __init__(self, column: Column, table: Encoding | None) -> None:
         self._column, self._table = column, table
@@ -54,14 +54,14 @@ class TimeColumn:
         self._local = replace(column, format=replace(column.format, times=self._zone))
 
     def read(self, kind: type, values: list[Any]) -> list[Any]:
-        """UTC µs or ``InvalidValue`` for each of the values, which all have the type ``kind``."""
+        """Converts values of type ``kind`` to UTC µs, or to ``InvalidValue`` on failure."""
         if issubclass(kind, Ticks):
             return self._ticks(kind, values)
         if kind is Span:
-            refusal = InvalidValue(
+            error = InvalidValue(
                 "the value is a duration or a time of day", "Declare the column as int."
             )
-            return [refusal] * len(values)
+            return [error] * len(values)
         if kind is LocalText:
             return cast_values(self._local, [text.removesuffix("Z") for text in values], "time")
         if kind in (int, float):
@@ -78,8 +78,8 @@ class TimeColumn:
             self._table is not None and kind in (ConnectTimestamp, ProtobufTimestamp)
         )
 
-        def convert(fits: bool, group: list[Any]) -> list[Any]:
-            if not fits:
+        def convert(is_in_range: bool, group: list[Any]) -> list[Any]:
+            if not is_in_range:
                 return [_OUT_OF_RANGE] * len(group)
             return cast_values(self._local, group, "time", LOCAL) if is_local else group
 
@@ -103,8 +103,8 @@ class TimeColumn:
 
     def _check_database_time(self, number: float, time: Any, hint: str) -> Any:
         """Returns the inferred time for an untyped database number, unless it is ambiguous."""
-        is_stamp = self._column.format.dates in ORDERS and len(str(number)) in (8, 14)
-        if self._zone != "UTC" and not is_stamp:
+        is_compact_date = self._column.format.dates in ORDERS and len(str(number)) in (8, 14)
+        if self._zone != "UTC" and not is_compact_date:
             return InvalidValue(f"{number} may be a local time or UTC", hint)
         is_early = type(time) is int and time in _EARLY_1970
         if type(time) is InvalidValue or is_early or abs(number) <= _LAST_SERIAL:
@@ -133,15 +133,15 @@ class TimeColumn:
         return times
 
     def _forms(self, array: npt.NDArray[Any]) -> list[int]:
-        """A key for each number. Numbers with equal keys are read alike, together or alone."""
-        whole = np.where((np.floor(array) == array) & (abs(array) < 1e18), array, 0).astype(
+        """Returns grouping keys, so that numbers with the same format are parsed together."""
+        integers = np.where((np.floor(array) == array) & (abs(array) < 1e18), array, 0).astype(
             np.int64
         )
         keys = np.searchsorted(_SIZES, array, side="right")
-        digits = range(len(str(max(whole.min(), 0))), len(str(whole.max())) + 1)
+        digits = range(len(str(max(integers.min(), 0))), len(str(integers.max())) + 1)
         for form in _FORMS:
             if len(form.name) in digits:
-                keys = keys * 2 + form.read(whole)[1]
+                keys = keys * 2 + form.read(integers)[1]
         if self._column.format.dates in ORDERS:  # eight digits may also begin with the year
-            keys = np.where((whole >= 10**7) & (whole < 10**8), -whole, keys)
+            keys = np.where((integers >= 10**7) & (integers < 10**8), -integers, keys)
         return list(keys.tolist())
