@@ -37,7 +37,10 @@ def role_needed(text: str) -> Role:
 
 
 def can_follow(who: Identity, text: str, project: str = "") -> bool:
-    """Checks whether a caller can run the commands in ``text``, in ``project`` (default: any)."""
+    """Checks whether a caller may run the commands in ``text``.
+
+    If ``project`` is empty, a sufficient role in any project is enough.
+    """
     role = role_needed(text)
     if role is Role.OPERATOR:
         return who.may(role, EVERYWHERE)
@@ -45,9 +48,10 @@ def can_follow(who: Identity, text: str, project: str = "") -> bool:
 
 
 def hint_for(who: Identity, hint: str, project: str = "") -> str:
-    """Rewrites a hint to say who can help if the caller lacks permission in ``project``.
+    """Adapts a hint that suggests commands the caller may not run in ``project``.
 
-    Steps for operators are omitted. Steps for other members remain, so the caller can forward them.
+    The new hint says whom to ask. Operator-only steps are removed. Other steps are retained, so the
+    caller can forward them to a teammate.
     """
     if can_follow(who, hint, project):
         return hint

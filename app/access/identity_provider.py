@@ -38,13 +38,13 @@ _LOGIN_HINT = "Sign in again: tondo login URL"
 
 def discover(issuer: str) -> Mapping[str, Any]:
     """Fetches the provider's discovery document. Raises Unavailable."""
-    description = _get_json(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
-    if description.get("issuer") != issuer:
+    document = _get_json(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
+    if document.get("issuer") != issuer:
         raise Unavailable(
-            f"the provider at {issuer} reports its issuer as {description.get('issuer')!r}",
+            f"the provider at {issuer} reports its issuer as {document.get('issuer')!r}",
             "If this is the right provider, set sign_on.issuer to exactly that value.",
         )
-    return description
+    return document
 
 
 class ProviderKeys:
@@ -77,10 +77,10 @@ class ProviderKeys:
             raise Unavailable(*self._failure.args)
         return key
 
-    def _is_due(self, name: str | None) -> bool:
+    def _is_due(self, key_id: str | None) -> bool:
         if self._refreshed_at is None:
             return True
-        wait = _KEY_TTL if name in self._keys else _MIN_REFRESH_INTERVAL
+        wait = _KEY_TTL if key_id in self._keys else _MIN_REFRESH_INTERVAL
         return not 0 <= self._clock.now() - self._refreshed_at < wait
 
     def _read(self) -> None:
@@ -136,10 +136,10 @@ class TokenVerifier:
 
         Raises Unauthorized if it is invalid, and Unavailable if the keys cannot be fetched.
         """
-        name = _key_id(token)
-        key = self._keys.get(name)
+        key_id = _key_id(token)
+        key = self._keys.get(key_id)
         if key is None:
-            raise Unauthorized(f"the token was signed with unknown key {name!r}", _LOGIN_HINT)
+            raise Unauthorized(f"the token was signed with unknown key {key_id!r}", _LOGIN_HINT)
         claims = self._decode_cached(token, key)
         self._check_times(claims)
         return claims
@@ -164,22 +164,22 @@ class TokenVerifier:
 
     def _check_times(self, claims: Mapping[str, Any]) -> None:
         now = self._clock.now() / SECOND
-        start, end = claims.get("nbf", now), claims["exp"]
-        if not (isinstance(start, int | float) and isinstance(end, int | float)):
+        not_before, expires_at = claims.get("nbf", now), claims["exp"]
+        if not (isinstance(not_before, int | float) and isinstance(expires_at, int | float)):
             raise Unauthorized("the token's validity period is not numeric", _LOGIN_HINT)
         # The comparisons are negated so that NaN is rejected.
-        if not now < end + _LEEWAY_SECONDS:
+        if not now < expires_at + _LEEWAY_SECONDS:
             raise Unauthorized("the token has expired", _LOGIN_HINT)
-        if not now >= start - _LEEWAY_SECONDS:
+        if not now >= not_before - _LEEWAY_SECONDS:
             raise Unauthorized("the token is not valid yet", "Check this machine's clock.")
 
 
 def _key_id(token: str) -> str | None:
     try:
-        name = jwt.get_unverified_header(token).get("kid")
+        key_id = jwt.get_unverified_header(token).get("kid")
     except (PyJWTError, ValueError, RecursionError):
         raise Unauthorized(
             "the token is neither a valid API key nor a single sign-on token",
             "Send an API key, or sign in: tondo login URL",
         ) from None
-    return None if name is None else str(name)
+    return None if key_id is None else str(key_id)

@@ -11,7 +11,7 @@ from tondo.app.access.private_urls import is_on_loopback
 from tondo.app.errors import Unavailable
 
 SECONDS = 5.0
-"""The connect timeout and the read timeout."""
+"""The connect and read timeout, in seconds."""
 JsonReply = tuple[int, Mapping[str, Any]]
 
 

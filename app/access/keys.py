@@ -60,7 +60,7 @@ class Key:
 
 @dataclass(frozen=True, slots=True)
 class KeyFile:
-    """The keys of one installation; replicas apply changes to the file within a second."""
+    """The file that stores an installation's API keys. Replicas reload it within a second."""
 
     path: Path
     clock: Clock
@@ -69,8 +69,8 @@ class KeyFile:
         """Returns the unexpired keys, oldest first. Raises DamagedData if the file is corrupt."""
         try:
             entries = json.loads(self.path.read_text())
-            lists = ("only", "projects")
-            keys = [Key(**{**e, **{n: tuple(e.get(n, ())) for n in lists}}) for e in entries]
+            list_fields = ("only", "projects")
+            keys = [Key(**{**e, **{n: tuple(e.get(n, ())) for n in list_fields}}) for e in entries]
         except FileNotFoundError:
             return ()
         except (ValueError, TypeError, AttributeError) as error:
@@ -115,7 +115,7 @@ class KeyFile:
             keys = self.list()
             remaining = tuple(key for key in keys if key.name != name)
             if len(remaining) == len(keys):
-                project = project_of_key(name)  # its owners must not learn of other keys
+                project = project_of_key(name)  # do not reveal other projects' keys
                 names = [key.name for key in keys if project in ("", key.project)]
                 raise NotFound(f"key {name!r} not found", did_you_mean(name, names, "keys"))
             self._write(remaining)
@@ -135,7 +135,10 @@ class KeyFile:
 
 
 def ensure_operator_key(keys: KeyFile, path: Path) -> bool:
-    """Creates the operator's key in ``path`` (mode 0600), unless there is a valid one."""
+    """Writes a new operator key to ``path`` (mode 0600) if the file has no valid key.
+
+    Returns whether a key was created.
+    """
     if path.exists() and keys.is_unrestricted(path.read_text().strip()):
         return False
     with suppress(NotFound):
@@ -172,7 +175,7 @@ def _validate_key_options(
         kind, _, name_pattern = pattern.partition("/")
         if kind not in KINDS or not name_pattern:
             raise BadInput(
-                f"a key cannot be limited to {pattern!r}",
+                f"invalid key pattern {pattern!r}",
                 f"Use one of {', '.join(f'{each}/NAME' for each in KINDS)}.",
             )
     if role and role not in ROLES:

@@ -1,4 +1,4 @@
-"""Results about signing in and the caller's identity."""
+"""Result types for sign-in settings and the caller's identity."""
 
 from typing import NotRequired
 

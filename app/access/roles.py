@@ -34,9 +34,10 @@ ROLES: Mapping[str, Role] = {role.word: role for role in Role}
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A person or service key, with a role for each project or ``EVERYWHERE``.
+    """An authenticated user or API key and its roles.
 
-    ``project`` is the caller's current project, where names are resolved first.
+    ``roles`` maps a project name, or ``EVERYWHERE``, to a role. ``project`` is the caller's current
+    project, which is searched first when resolving names.
     """
 
     name: str

@@ -66,5 +66,6 @@ def _private_key(path: Path) -> Ed25519PrivateKey:
     except ValueError:
         raise DamagedData(
             f"{path} is not a private key",
-            "Restore it from a backup, or remove it. Others must then accept the new key.",
+            "Restore it from a backup, or remove it to generate a new key. "
+            "Other installations must then trust the new key.",
         ) from None

@@ -22,7 +22,7 @@ _UNLISTED_HINT = (
 
 
 class SignOnSettings(Protocol):
-    """The settings of the provider; ``docs/reference/settings.md`` explains them."""
+    """Identity provider settings. See ``docs/reference/settings.md``."""
 
     issuer: str
     client_id: str
@@ -46,11 +46,11 @@ class SignedInUser:
 
 
 class SingleSignOn:
-    """Identifies people by the tokens of one provider."""
+    """Authenticates users by verifying an identity provider's ID tokens."""
 
     def __init__(self, settings: SignOnSettings, clock: Clock) -> None:
-        others = (each.strip() for each in settings.audiences.split(","))
-        audiences = [settings.client_id, *filter(None, others)]
+        extra_audiences = (each.strip() for each in settings.audiences.split(","))
+        audiences = [settings.client_id, *filter(None, extra_audiences)]
         self._settings = settings
         self._tokens = TokenVerifier(settings.issuer, audiences, clock)
 
@@ -73,8 +73,8 @@ class SingleSignOn:
             )
         if not _is_name(claims.get(claim)):
             raise Unauthorized(
-                f"the token has no name in its claim {claim!r}",
-                "Have the provider add it, or set sign_on.name_claim to another claim.",
+                f"token claim {claim!r} does not contain a valid user name",
+                "Add the claim at the provider, or set sign_on.name_claim to another claim.",
             )
         return str(claims[claim])
 
@@ -90,7 +90,7 @@ class SingleSignOn:
         return tuple(groups)
 
     def _omits_groups(self, claims: Mapping[str, Any]) -> bool:
-        """Checks whether the token omits the groups, as Entra does for users in too many."""
+        """Checks whether the token omits the groups claim (Entra's group overage)."""
         claim, distributed_claims = self._settings.groups_claim, claims.get("_claim_names")
         is_distributed = isinstance(distributed_claims, Mapping) and claim in distributed_claims
         is_flagged = claim == "groups" and claims.get("hasgroups") in (True, "true")
@@ -98,11 +98,11 @@ class SingleSignOn:
 
 
 def report_unlisted_groups(name: str, *, has_roles: bool) -> None:
-    """Raises Unauthorized for a user whose groups are unknown, unless they have roles by name.
+    """Handles a token that omits the user's groups.
 
-    Such users keep those roles, and a warning is logged once.
+    Logs a warning once if the user has directly assigned roles. Otherwise raises Unauthorized.
     """
-    message = f"the provider left the groups of {name} out of the token, so they grant no roles"
+    message = f"the token for {name} omits their groups, so group roles cannot be granted"
     if not has_roles:
         raise Unauthorized(message, _UNLISTED_HINT)
     _warn_once(f"{message}. {_UNLISTED_HINT}")
@@ -118,7 +118,7 @@ def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
     if not settings.issuer:
         raise NotFound(
             "this platform has no single sign-on",
-            "Use an API key. An operator can set sign_on.issuer to a provider.",
+            "Use an API key. An operator can set sign_on.issuer to enable single sign-on.",
         )
     info: SignOnInfo = {
         "issuer": settings.issuer,

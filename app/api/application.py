@@ -38,7 +38,7 @@ from tondo.app.streams.routes import routes as stream_routes
 
 _OPEN_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
 PUBLIC_PATHS = frozenset({f"{PREFIX}/v1/sign-on", *_OPEN_PAGES})
-"""Paths that need no key."""
+"""Paths that do not require authentication."""
 
 
 def _operation_routes() -> list[Routes]:
@@ -73,7 +73,7 @@ class OpenPlatform(Platform):
 
     @contextmanager
     def catalog(self) -> Iterator[Catalog]:
-        """The catalog, read-only; another process may be writing to it."""
+        """Yields a read-only catalog. Another process may write to it concurrently."""
         database = self.database(self.home.catalog)
         if not self._open and database.exists():
             self._open.append(Catalog(database, self.clock, read_only=True))

@@ -16,7 +16,7 @@ LOCAL = Identity("local", {EVERYWHERE: Role.OPERATOR})
 """The identity of every caller when access control is off, which is allowed only on loopback."""
 _GROUP = "group:"
 _RESERVED = frozenset({"control", "root", "run", "unknown"})
-"""Actor names that the platform and its system users have in the audit log."""
+"""Audit log actor names that are reserved for the platform and its system users."""
 _EVERYBODY = "*"
 """The wildcard for all signed-in users."""
 
@@ -36,9 +36,10 @@ class Callers:
         return self._platform.settings.http.auth == "off"
 
     def by_key(self, authorization: str) -> Identity | None:
-        """Authenticates an API key or job token. Returns None for a possible sign-on token.
+        """Authenticates an API key or job token.
 
-        Raises Unauthorized.
+        Returns None if the token should be tried as a single sign-on token instead. Raises
+        Unauthorized if it is missing or invalid.
         """
         if self.is_auth_disabled:
             return LOCAL
@@ -58,22 +59,23 @@ class Callers:
         Raises Unauthorized and Unavailable.
         """
         assert self._sign_on is not None
-        person = self._sign_on.person(_bearer_token(authorization))
-        if set(person.name) & set(":/ ") or person.name in _RESERVED:
+        user = self._sign_on.person(_bearer_token(authorization))
+        if set(user.name) & set(":/ ") or user.name in _RESERVED:
             raise Unauthorized(
-                f"{person.name!r} could be mistaken for a group, a key or the platform itself",
+                f"{user.name!r} could be mistaken for a group, a key or the platform itself",
                 "Set sign_on.name_claim to a claim with e-mail addresses or plain names.",
             )
-        groups = tuple(person.groups)
-        roles = self._roles(person.name, groups)
-        if person.has_unlisted_groups:
-            report_unlisted_groups(person.name, has_roles=bool(roles))
-        return Delegate(person.name, roles, groups=groups)
+        groups = tuple(user.groups)
+        roles = self._roles(user.name, groups)
+        if user.has_unlisted_groups:
+            report_unlisted_groups(user.name, has_roles=bool(roles))
+        return Delegate(user.name, roles, groups=groups)
 
     def by_job(self, token: str) -> Identity:
-        """Returns the submitter of the job with this token, with their current roles.
+        """Authenticates a job token as the job's submitter, with their current roles.
 
-        Schedules and rules are developers of their project. Raises Unauthorized.
+        Jobs started by a schedule or rule get the developer role in their project. Raises
+        Unauthorized if the token or the submitter's key is no longer valid.
         """
         submitter = verify_token(self._platform.home, token)
         name, roles = submitter.name, dict[str, Role]()

@@ -39,7 +39,7 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
 class AuthMiddleware:
-    """Authenticates callers for the routes and the audit log, and limits request sizes.
+    """Authenticates each request, sets the current caller and limits body sizes.
 
     ``error_handler`` converts an error to a response. ``public_paths`` need no authentication.
     ``held`` is the total size in bytes of the request bodies in memory.
@@ -86,13 +86,16 @@ class AuthMiddleware:
             self.held -= body.size
 
     def _authorization(self, request: HTTPConnection) -> str:
-        """Returns the request's or its session's Authorization header. Raises Forbidden."""
+        """Returns the Authorization header of the request or of its browser session.
+
+        Raises Forbidden for a cross-site request.
+        """
         if self._callers.is_auth_disabled:
             require_local_host(request.headers.get("host", "").encode() or b"no host")
         header = request.headers.get("authorization", "")
         if header.lower().startswith("bearer "):
             return header
-        # Browsers let every site open a WebSocket, which has no method.
+        # Any site can open a WebSocket, so check it like a POST request.
         check_same_origin(request.scope.get("method", "POST"), request.headers)
         return self._sessions.authorization(request.cookies.get(COOKIE, "")) or header
 
@@ -109,7 +112,10 @@ class AuthMiddleware:
 
 
 async def _send_and_record(request: HTTPConnection, send: Send, message: Message) -> None:
-    """Sends a message, and audits rejected WebSockets and sign-ins, which raise no error."""
+    """Sends an ASGI message and records rejected WebSockets and sign-ins in the audit log.
+
+    These rejections raise no exception, so the error handler never sees them.
+    """
     refusals: Refusals = request.app.state.refusals
     path, who = request.scope["path"], caller.get()
     if message["type"] == "websocket.close" and message.get("code") == WS_POLICY_VIOLATION:
@@ -127,8 +133,8 @@ async def _send_and_record(request: HTTPConnection, send: Send, message: Message
 class _LimitedBody:
     """Receives a request body, enforcing the per-request and total size limits."""
 
-    def __init__(self, entrance: AuthMiddleware, receive: Receive) -> None:
-        self._entrance, self._receive = entrance, receive
+    def __init__(self, middleware: AuthMiddleware, receive: Receive) -> None:
+        self._entrance, self._receive = middleware, receive
         self.size = 0
 
     async def receive(self) -> Message:

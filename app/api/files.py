@@ -29,7 +29,7 @@ async def send(
     request: Request,
     name: Annotated[str, Query(description="File name; the extension sets the file type.")],
 ) -> UploadedFile:
-    """Starts a file upload with the request body, and returns the file's id."""
+    """Uploads the request body as a new file and returns the file's id."""
     body = await request.body()
     return {
         "file": await run_in_threadpool(_work_store(platform.home).receive, who.name, name, body)
@@ -89,7 +89,7 @@ async def result(
     work: str,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for completion.")] = 0,
 ) -> WorkState:
-    """Returns the result or ``progress`` of background work, or its error if it failed."""
+    """Returns a background operation's progress or result, or its error if it failed."""
     deadline = monotonic() + wait
     while True:
         state = await run_in_threadpool(files_and_work.show_work, platform, who, work)

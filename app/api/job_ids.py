@@ -1,7 +1,8 @@
-"""Gives each project its own job ids, although Ray has one set of ids for the whole cluster.
+"""Namespaces job ids by project, because Ray's ids are global to the cluster.
 
-Ray gets the id that the submitter chose. If that is taken, Ray gets ``ID@PROJECT``, and
-the project's members still see and use ``ID``. Users cannot choose an id with ``@``.
+A job is submitted under the id that the user chose. If that id is already in use, it is submitted
+as ``ID@PROJECT``, but project members still refer to it as ``ID``. User-chosen ids cannot contain
+``@``.
 """
 
 from __future__ import annotations
@@ -29,13 +30,13 @@ class Job:
 
     @property
     def full_id(self) -> str:
-        """The id that is unambiguous for every caller."""
+        """The fully qualified job id, ``ID@PROJECT``, or the Ray id for an operator's job."""
         return f"{chosen_id(self.ray_id)}@{self.project}" if self.project else self.ray_id
 
 
 @dataclass(frozen=True, slots=True)
 class JobIds:
-    """Maps one caller's job ids to Ray's. ``fetch`` looks up a job by its Ray id."""
+    """Resolves a caller's job ids to Ray ids. ``fetch`` looks up a job by its Ray id."""
 
     who: Identity
     fetch: Callable[[str], Job | None]
@@ -64,7 +65,7 @@ class JobIds:
             raise BadInput(f'a job with the id "{id}" already exists', hint)
         if self.who.may(Role.OPERATOR, EVERYWHERE):  # they can see every job, so the id is free
             return id
-        # The platform may need such an id later, for the view or monitor of any project.
+        # These prefixes are reserved for the platform's own view and monitor jobs.
         is_reserved = id.startswith(tuple(f"{kind}-" for kind in CHORES))
         return f"{id}@{project}" if is_reserved or self.fetch(id) else id
 
@@ -73,9 +74,9 @@ class JobIds:
         visible = [job for job in jobs if self.who.may(Role.VIEWER, job.project)]
         if self.who.may(Role.VIEWER, EVERYWHERE):
             return [(job.ray_id, job) for job in visible]
-        uses = Counter(chosen_id(job.ray_id) for job in visible)
+        id_counts = Counter(chosen_id(job.ray_id) for job in visible)
         return [
-            (job.full_id if uses[chosen_id(job.ray_id)] > 1 else chosen_id(job.ray_id), job)
+            (job.full_id if id_counts[chosen_id(job.ray_id)] > 1 else chosen_id(job.ray_id), job)
             for job in visible
         ]
 

@@ -10,9 +10,9 @@ from tondo.app.installation.compose import Platform
 def list_resource_page(
     platform: Platform, who: Identity, *kinds: str, limit: int, after: str = "", named: str = ""
 ) -> tuple[list[StoredResource], str]:
-    """Returns a page of visible resources after the address ``after``; see ``Catalog.page``.
+    """Returns one page of the resources that the caller may view, and the next cursor.
 
-    Also returns the cursor for the next page, which is "" on the last page.
+    The cursor is "" on the last page. See ``Catalog.page`` for ``after`` and ``named``.
     """
     resources = list[StoredResource]()
     with platform.catalog() as catalog:

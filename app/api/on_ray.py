@@ -57,8 +57,8 @@ class ApiReplica:
         platform = open_primary_platform(home)
         app = build_app(platform)
         self._app = FullPathMiddleware(app)
-        read = partial(_read_metrics, app.state.metrics, platform.clock)
-        threading.Thread(target=read, name="tondo:metrics", daemon=True).start()
+        scrape_loop = partial(_read_metrics, app.state.metrics, platform.clock)
+        threading.Thread(target=scrape_loop, name="tondo:metrics", daemon=True).start()
 
     def __serve_build_asgi_app__(self) -> object:
         """The application that Serve mounts."""
@@ -67,13 +67,13 @@ class ApiReplica:
 
 def _read_metrics(recent: RecentMetrics, clock: Clock) -> None:
     """Scrapes every node's Prometheus metrics in an endless loop."""
-    never = threading.Event()
-    while True:  # the first reading is the baseline, so it must not wait
+    timer = threading.Event()
+    while True:  # scrape before sleeping, because the first sample is the baseline
         try:
             recent.add(_scrape_nodes(), clock.now())
         except Exception as error:  # e.g. a node has just left; the next scrape may succeed
             _log.info("failed to scrape metrics: %s", error)
-        never.wait(_INTERVAL_S)
+        timer.wait(_INTERVAL_S)
 
 
 def _scrape_nodes() -> Iterator[str]:
@@ -84,15 +84,15 @@ def _scrape_nodes() -> Iterator[str]:
 
 
 def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
-    """Deploys the control API, and waits until requests are routed to it.
+    """Deploys the control API and waits until the proxy routes requests to it.
 
-    On demand, its process starts with the first request, and then keeps running. If it does not
-    start, that is only a warning, since it must not stop the predictions.
+    If ``is_on_demand`` is true, the replica starts on the first request and then stays up. A
+    startup timeout only logs a warning, because it must not block prediction serving.
     """
     deployment = serve.deployment(
         name="Api",
         **(_ON_DEMAND if is_on_demand else {"num_replicas": 1}),
-        max_ongoing_requests=1_000,  # most of them wait for changes
+        max_ongoing_requests=1_000,  # most requests are long polls
         max_queued_requests=1_000,
         max_surge_percent=100,  # the new version is ready before the old one stops
         ray_actor_options={"num_cpus": 0, **home_placement(Home(Path(cluster.home)))},

@@ -22,15 +22,15 @@ def with_result_schemas(
     A route that starts background work also gets ``x-result``, the schema of that work's result.
     """
     types = dict.fromkeys([*responses.values(), *work_results.values()])
-    schemas, shared = TypeAdapter.json_schemas(
+    schemas, definitions = TypeAdapter.json_schemas(
         [(each, "serialization", TypeAdapter(each)) for each in types],
         ref_template="#/components/schemas/{model}",
     )
     document = deepcopy(document)
     components, paths = document["components"]["schemas"], document["paths"]
-    if clashes := sorted(components.keys() & shared["$defs"].keys()):
-        raise TypeError(f"these are the names of both a request and a result: {clashes}")
-    components.update(shared["$defs"])
+    if clashes := sorted(components.keys() & definitions["$defs"].keys()):
+        raise TypeError(f"schema names are used by both a request and a result: {clashes}")
+    components.update(definitions["$defs"])
     for (method, path), result in responses.items():
         content = {"application/json": {"schema": schemas[result, "serialization"]}}
         paths[path][method.lower()]["responses"]["200"]["content"] = content
@@ -40,7 +40,7 @@ def with_result_schemas(
 
 
 def declare_problems(document: dict[str, Any]) -> None:
-    """Replaces FastAPI's 422 response, which this API never sends, by its problem details."""
+    """Replaces FastAPI's unused 422 response with the problem details error schema."""
     components = document["components"]["schemas"]
     del components["HTTPValidationError"], components["ValidationError"]
     components["Problem"] = PROBLEM

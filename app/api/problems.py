@@ -68,14 +68,17 @@ def _record(request: Request, error: Exception, public_error: Exception) -> None
         authorization = request.headers.get("authorization") or session
         is_page = interface == "console" and request.method == "GET"
         if is_page and not authorization and isinstance(error, Unauthorized):
-            return  # the browser is only asked to sign in
+            return  # a redirect to the sign-in page is not a denial
         actor = refusals.unauthenticated_actor(authorization)
     summary = f"{request.method}: {status_of(public_error)[1]}"
     refusals.add(Refusal(actor, interface, path, summary, reason_for(public_error), is_denied))
 
 
 def _may_hide(request: Request, error: Exception) -> bool:
-    """Checks whether a 404 came from a route that hides other projects' resources itself."""
+    """Checks whether a 404 could be a disguised access denial.
+
+    Some routes do their own access checks and report other projects' resources as not found.
+    """
     is_checked = SUBJECTS.keys() & request.path_params.keys()
     return isinstance(error, NotFound) and not is_checked and not _sees_all()
 
@@ -112,19 +115,23 @@ def _translate_error(request: Request, error: Exception) -> Exception:
                 f"{path} does not accept {request.method}", f"Use {allowed}.", allowed
             )
         if error.status_code == 404:
-            message = f"{request.method} {path} is not a route"
+            message = f"route {request.method} {path} not found"
             return NotFound(message, f"See {PREFIX}/v1/openapi.json.")
-        return BadInput(f"the request cannot be read: {error.detail}", "Send it as JSON.")
+        return BadInput(f"the request cannot be read: {error.detail}", "Send a valid JSON body.")
     if isinstance(error, ValidationError):  # from a console form
         return BadInput(str(error.errors()[0]["msg"]), "Use the buttons on the page.")
     return sanitize_error(error)
 
 
 def sanitize_error(error: Exception) -> Exception:
-    """Adapts an error to the caller, removing names from projects they can't access."""
+    """Adapts an error to the caller's permissions.
+
+    Rewrites the hint for their role, and removes suggestions that could reveal names in other
+    projects.
+    """
     if isinstance(error, OverflowError | UnicodeError):
-        message = f"the request has a value that cannot be stored: {error}"
-        return BadInput(message, "Use numbers of at most 64 bits, and valid Unicode.")
+        message = f"the request contains a value that cannot be stored: {error}"
+        return BadInput(message, "Numbers must fit in 64 bits, and strings must be valid Unicode.")
     if isinstance(error, TondoError) and (who := caller.get()) is not None:
         error.hint = hint_for(who, error.hint)
     if isinstance(error, TondoError) and not _sees_all():

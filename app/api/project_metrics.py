@@ -1,4 +1,4 @@
-"""The metrics that belong to a caller's projects."""
+"""Filters metrics by the caller's project access."""
 
 from __future__ import annotations
 

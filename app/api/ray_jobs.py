@@ -121,7 +121,7 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
         metadata[ray_jobs.PARENT] = parent
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
     attempt = audit_attempt(platform, _KIND, id, "submit", _program(request.entrypoint))
-    with attempt, job_admission(platform, project, parent):  # its lock also keeps the id free
+    with attempt, job_admission(platform, project, parent):  # the lock also reserves the id
         ray_id = _ids(platform, who).for_new_job(id, project)
         submitter = submitter_for(platform, who, project)
         identity = variables_for(submitter and replace(submitter, job=ray_id, host=http.url.netloc))
@@ -134,13 +134,16 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
 
 
 def _with_identity(job: Mapping[str, Any], identity: Mapping[str, str]) -> dict[str, Any]:
-    """Adds the submitter's identity variables to a job, preserving addresses it sets itself."""
+    """Adds the submitter's identity to a job's environment variables.
+
+    Addresses that the job sets explicitly take precedence.
+    """
     environment = _without_identity(job.get("runtime_env"))
     variables = {**identity, **environment.get("env_vars", {})}
-    has_own_python = any(map(environment.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN.search(
+    has_custom_python = any(map(environment.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN.search(
         job["entrypoint"]
     )
-    if has_own_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
+    if has_custom_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
         # Ray could not import our module there, and its state API would fail with the job client.
         del variables[JOBS_VARIABLE]
     return {**job, "runtime_env": {**environment, "env_vars": variables}}
@@ -150,13 +153,18 @@ def _without_identity(runtime_env: Mapping[str, Any] | None) -> dict[str, Any]:
     """Returns a runtime environment without the platform's identity variables."""
     environment = dict(runtime_env or {})
     variables = environment.pop("env_vars", None) or {}
-    if others := {n: value for n, value in variables.items() if not is_set_by_platform(n, value)}:
-        environment["env_vars"] = others
+    if user_variables := {
+        n: value for n, value in variables.items() if not is_set_by_platform(n, value)
+    }:
+        environment["env_vars"] = user_variables
     return environment
 
 
 def _program(entrypoint: str) -> str:
-    """Returns a job's script or module, omitting arguments and variables that may be secret."""
+    """Extracts the script or module name from an entrypoint.
+
+    Arguments and environment variables are omitted, because they may contain secrets.
+    """
     script = _SCRIPT.search(entrypoint)
     return script[0] if script else next((w for w in entrypoint.split() if "=" not in w), "")
 
@@ -301,8 +309,8 @@ def _job_details(who: Identity, job: Job, name: str) -> RayJobDetails:
 
 def _forward(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
     """Forwards a request to Ray's dashboard and returns the response."""
-    status, content, kind = ray_jobs.ask(_cluster(platform), method, f"/api/{path}", body)
-    return Response(content, status, media_type=kind)
+    status, content, media_type = ray_jobs.ask(_cluster(platform), method, f"/api/{path}", body)
+    return Response(content, status, media_type=media_type)
 
 
 def _cluster(platform: Platform) -> Cluster:

@@ -7,7 +7,7 @@ import time
 import httpx
 
 _ROUTES = "/-/routes"
-"""Where Serve's proxies list their route prefixes."""
+"""The Ray Serve endpoint that lists a proxy's route prefixes."""
 _POLL_S = 0.1
 _REQUEST_TIMEOUT_S = 5.0
 

@@ -25,7 +25,7 @@ _MS, _TOTAL = "_ms", "_total"
 
 @dataclass(frozen=True, slots=True)
 class MetricLine:
-    """One series: its labels, and its value in each minute (UTC µs)."""
+    """A labeled time series with one (timestamp in UTC µs, value) point per minute."""
 
     labels: Labels
     points: tuple[tuple[int, float], ...]
@@ -92,18 +92,18 @@ class RecentMetrics:
                 series[labels].append((at, value / scale))
         return [MetricLine(labels, tuple(points)) for labels, points in sorted(series.items())]
 
-    def _increase(self, raw: SeriesKey, value: float, now: int, is_first: bool) -> float:
+    def _increase(self, key: SeriesKey, value: float, now: int, is_first: bool) -> float:
         """Returns a counter's increase. New and reset counters count from zero."""
-        last, _ = self._last_samples.get(raw, (value if is_first else 0.0, 0))
-        self._last_samples[raw] = value, now
-        return value - last if value >= last else value
+        previous, _ = self._last_samples.get(key, (value if is_first else 0.0, 0))
+        self._last_samples[key] = value, now
+        return value - previous if value >= previous else value
 
 
 def _quantiles(buckets: Mapping[Labels, float], by: int) -> dict[Labels, float]:
     """Computes the quantiles of a histogram whose last label is the bucket's upper bound."""
     groups: defaultdict[Labels, defaultdict[float, float]] = defaultdict(lambda: defaultdict(float))
-    for (*labels, end), count in buckets.items():
-        groups[tuple(labels[:by])][float(end)] += count
+    for (*labels, upper_bound), count in buckets.items():
+        groups[tuple(labels[:by])][float(upper_bound)] += count
     return {
         (*labels, name): quantile(sorted(counts.items()), fraction)
         for labels, counts in groups.items()
@@ -114,11 +114,14 @@ def _quantiles(buckets: Mapping[Labels, float], by: int) -> dict[Labels, float]:
 
 def quantile(buckets: Sequence[tuple[float, float]], fraction: float) -> float:
     """Estimates a quantile from cumulative buckets, like Prometheus's ``histogram_quantile``."""
-    rank, low, before = fraction * buckets[-1][1], 0.0, 0.0
-    for end, count in buckets:
-        if count >= rank and count > before:
+    rank, lower_bound, previous_count = fraction * buckets[-1][1], 0.0, 0.0
+    for upper_bound, count in buckets:
+        if count >= rank and count > previous_count:
             return (
-                low if math.isinf(end) else low + (end - low) * (rank - before) / (count - before)
+                lower_bound
+                if math.isinf(upper_bound)
+                else lower_bound
+                + (upper_bound - lower_bound) * (rank - previous_count) / (count - previous_count)
             )
-        low, before = end, count
-    return low
+        lower_bound, previous_count = upper_bound, count
+    return lower_bound

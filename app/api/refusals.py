@@ -11,14 +11,17 @@ from tondo.serving.web.access import FileKeys
 
 
 class Refusals:
-    """Buffers rejected requests for ``wait_s`` seconds, so responses never wait for the disk."""
+    """Buffers rejected requests for the audit log, so responses never block on disk I/O.
+
+    The buffer is flushed after ``wait_s`` seconds.
+    """
 
     def __init__(self, platform: Platform, wait_s: float = 0.5) -> None:
         self._buffer = RefusalBuffer(partial(record_refusals, platform), wait_s)
         self._keys = FileKeys(platform.home.keys, platform.clock)
 
     def add(self, refusal: Refusal) -> None:
-        """Counts one request."""
+        """Buffers a rejected request."""
         self._buffer.add(refusal)
 
     def unauthenticated_actor(self, authorization: str) -> str:
@@ -26,5 +29,5 @@ class Refusals:
         return self._keys.actor(authorization.encode(errors="replace"))
 
     def write(self) -> None:
-        """Writes the buffered requests now."""
+        """Flushes the buffered requests to the audit log."""
         self._buffer.flush()

@@ -9,7 +9,7 @@ from tondo.app.operations.declaring import AnyOperation, operations_in
 
 @dataclass(frozen=True, slots=True)
 class Area:
-    """The OpenAPI tag of an operation, and the prefix of its tool's name. Both are public API."""
+    """An operation's OpenAPI tag and MCP tool name prefix. Both are public API."""
 
     tag: str
     tool_prefix: str
@@ -54,7 +54,7 @@ _OVERRIDES = {
     "POST /tables/publication": _LAKE,
     "POST /services/{service}/check": _DATA,
 }
-"""Operations that were released in a different area than the rest of their module."""
+"""Operations whose area differs from their module's, for backward compatibility."""
 
 
 def all_operations() -> list[tuple[Area, AnyOperation]]:

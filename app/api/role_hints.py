@@ -22,8 +22,8 @@ def add_role_hint(
     if route in _SENDS_CODE:
         authorize_code_upload(settings, who, None)
     elif route in _MAY_SEND_CODE:
-        is_for_owners = settings.training.sent_code == "on"
-        actions = "Sending code or promoting" if is_for_owners else "Promoting"
+        upload_requires_owner = settings.training.sent_code == "on"
+        actions = "Sending code or promoting" if upload_requires_owner else "Promoting"
         error.hint += f" {actions} needs the owner role."
     elif route == ("POST", "/apply"):
         error.hint += (

@@ -52,10 +52,10 @@ class RouteAccess:
 
 
 class Routes(APIRouter):
-    """A group of routes with one OpenAPI tag.
+    """A group of routes that share an OpenAPI tag.
 
-    ``needs`` holds each route's required role and ``results`` its JSON response type. Both are
-    keyed by method and path.
+    ``needs`` maps each (method, path) pair to its required role. ``results`` maps each pair to its
+    JSON response type.
     """
 
     def __init__(self, tag: str) -> None:
@@ -73,11 +73,11 @@ class Routes(APIRouter):
         result: Any = None,
         **options: Any,
     ) -> Callable[[Handler], Handler]:
-        """Declares a route; callers need ``role`` in the projects that ``scope`` selects.
+        """Returns a decorator that registers a route requiring ``role`` within ``scope``.
 
-        ``result`` is the type of the JSON in a ``Response`` that the handler builds itself.
+        If the handler returns a raw ``Response``, pass the type of its JSON body as ``result``.
         """
-        needs = self.needs[method, path] = RouteAccess(role, scope, (method, path))
+        access = self.needs[method, path] = RouteAccess(role, scope, (method, path))
 
         def register(handler: Handler) -> Handler:
             extensions = {"x-role": role.word, "x-scope": scope.name.lower()}
@@ -85,7 +85,7 @@ class Routes(APIRouter):
                 path,
                 handler,
                 methods=[method],
-                dependencies=[Depends(needs.check)],
+                dependencies=[Depends(access.check)],
                 openapi_extra=extensions,
                 response_model=self._declare_result(method, path, handler, result),
                 **options,
@@ -95,7 +95,7 @@ class Routes(APIRouter):
         return register
 
     def add_public(self, path: str) -> Callable[[Handler], Handler]:
-        """Declares a GET route that needs no role."""
+        """Returns a decorator that registers a GET route with no role check."""
 
         def register(handler: Handler) -> Handler:
             model = self._declare_result("GET", path, handler)
@@ -107,10 +107,11 @@ class Routes(APIRouter):
     def _declare_result(
         self, method: str, path: str, handler: Callable[..., Any], result: Any = None
     ) -> Any:
-        """Records the type of a route's result, and returns the model for FastAPI.
+        """Records a route's result type and returns the ``response_model`` for FastAPI.
 
-        That is never the type itself: FastAPI would drop or convert values to fit it, such as those
-        that an earlier release stored, and HTTP would then return other results than Python.
+        The response model is always ``Any`` or None. Given the real type, FastAPI would drop or
+        coerce values that don't match it, such as those stored by older releases, and the HTTP and
+        Python APIs would return different results.
         """
         return_type = inspect.signature(handler, eval_str=True).return_annotation
         is_raw = return_type is Page or Response in getattr(return_type, "__mro__", ())
@@ -119,7 +120,7 @@ class Routes(APIRouter):
         return None if is_raw else Any
 
     def add_operation(self, operation: AnyOperation) -> None:
-        """Declares the route of an operation."""
+        """Registers a route for an operation."""
         is_page = operation.signature.return_annotation is Page
         options = {"response_class": HTMLResponse} if is_page else {}
         declare = self.add(
@@ -164,7 +165,7 @@ def _platform(request: Request) -> Platform:
 
 def _identity() -> Identity:
     identity = caller.get()
-    assert identity is not None, "the route has not identified its caller"
+    assert identity is not None, "the caller has not been authenticated"
     return identity
 
 

@@ -18,7 +18,7 @@ else:
 
 
 class AuditMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for the audit log."""
+    """Audit log methods shared by ``Store`` and ``Remote``."""
 
     def audit(
         self, of: str = "", actor: str = "", since: datetime | Length = ""
@@ -26,7 +26,8 @@ class AuditMethods(OperationClient):
         """Lists changes to resources and model versions, oldest first.
 
         Args:
-            of: A kind, ``Kind/name``, model family, ``family:version`` or ``family@alias``.
+            of: Only list changes to this subject: a resource kind, ``Kind/name``, a model family,
+                ``family:version`` or ``family@alias``.
             actor: Only list changes by this user.
             since: A start time, or a duration such as ``7d`` for the last week.
         """

@@ -1,4 +1,4 @@
-"""Results of reading and verifying the audit log. Times are RFC 3339 in UTC."""
+"""Result types for audit log operations. Timestamps are RFC 3339 in UTC."""
 
 from typing_extensions import TypedDict
 
@@ -16,13 +16,13 @@ class AuditedAction(TypedDict):
 
 
 class AuditLogEntry(AuditedAction):
-    """A change or an attempt; ``count`` is the number of identical attempts that it stands for."""
+    """An audit log entry. ``count`` is the number of identical attempts it represents."""
 
     at: str
 
 
 class ProjectAuditEntry(AuditLogEntry):
-    """An entry with the project that its resource was in, which is empty if unknown."""
+    """An audit log entry with the resource's project at the time (empty if unknown)."""
 
     project: str
 
@@ -34,17 +34,17 @@ class WatchedChange(AuditLogEntry):
 
 
 class ChangeFeedPage(TypedDict):
-    """Changes, oldest first. Pass ``next`` as ``since`` to get the following ones."""
+    """A page of changes, oldest first. Pass ``next`` as ``since`` to get the next page."""
 
     changes: list[WatchedChange]
     next: str
 
 
 class AuditLogVerification(TypedDict):
-    """The integrity of one audit log; ``problem`` is empty if it is intact.
+    """The result of verifying an audit log. ``problem`` is empty if the log is intact.
 
-    ``entries`` is null if they could not be counted. ``since`` is when tamper detection starts: a
-    time, "the next change", or null for the beginning of the log.
+    ``entries`` is the entry count, or null if unknown. ``since`` is the start of tamper detection:
+    a timestamp, "the next change", or null if the whole log is covered.
     """
 
     log: str

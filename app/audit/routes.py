@@ -1,4 +1,4 @@
-"""The route that follows the audit log by long polling."""
+"""The long-polling route for the audit log's change feed."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ _POLL_S = 0.5
 async def changes(
     platform: PlatformDep,
     who: Caller,
-    since: Annotated[str, Query(description="A token, `start` or `now`.")] = START,
+    since: Annotated[str, Query(description="A resume token, `start` or `now`.")] = START,
     limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for a change.")] = 0,
 ) -> ChangeFeedPage:
-    """Returns the changes after a token, and the token to continue from."""
+    """Returns the changes after the ``since`` token, and a token for the next page."""
     deadline = monotonic() + wait
     while True:
         page = await run_in_threadpool(_changes, platform, who, since, limit)
@@ -43,7 +43,10 @@ async def changes(
 
 
 def _changes(platform: Platform, who: Identity, since: str, limit: int) -> ChangeFeedPage:
-    """Returns the visible changes. Those to deleted resources need access to all projects."""
+    """Returns a page of the changes that the caller may view.
+
+    Changes to deleted resources are visible only to callers with access to all projects.
+    """
     page = changes_since(platform, since, limit)
     if not who.may(Role.OPERATOR, EVERYWHERE):
         page["changes"] = [row for row in page["changes"] if not _is_refusal(row)]

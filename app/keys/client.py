@@ -19,7 +19,7 @@ else:
 
 
 class KeyMethods(OperationClient):
-    """The methods of ``Store`` and ``Remote`` for API keys."""
+    """API key methods shared by ``Store`` and ``Remote``."""
 
     def keys(self) -> Listing[ListedApiKey]:
         """Lists the active API keys, without their secrets."""
@@ -52,7 +52,7 @@ class KeyMethods(OperationClient):
         }
         result = as_result(self._do(operations.create_key, request=request))
         for remark in result.get("remarks", ()) if has_notes.get() else ():
-            note(f"warning: {remark}")  # the command gets only the key
+            note(f"warning: {remark}")  # printed here, since only the key is returned
         return result["key"]
 
     def revoke_key(self, name: str) -> None:

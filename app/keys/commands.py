@@ -1,4 +1,4 @@
-"""``tondo keys``."""
+"""The ``tondo keys`` commands, which manage API keys."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ def create(
         list[str] | None, typer.Option(help="Limit the role to this project; may be repeated.")
     ] = None,
 ) -> None:
-    """Create an API key; it is shown only once.
+    """Create an API key. The secret is shown only once.
 
-    An owner's key belongs to their project, and has no access outside it.
+    A key created by a project owner is restricted to that project.
     """
     with usage():
         secret = current_client().create_key(
@@ -70,7 +70,7 @@ def list_keys(output: OutputOption = Output.table) -> None:
         "EXPIRES": lambda row: format_short_time(row.get("expiresAt")),
         "SHA256": lambda row: row["sha256"][:12],
     }
-    empty_message = "There are no keys. Create one: tondo keys create NAME"
+    empty_message = "No API keys found. Create one: tondo keys create NAME"
     show_list(current_client().keys(), columns, output, none=empty_message)
 
 

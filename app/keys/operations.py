@@ -50,7 +50,7 @@ def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
 def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApiKey:
     """Creates an API key. Its secret is returned only once.
 
-    An owner's key belongs to their project, and has no access outside it.
+    A key created by a project owner is restricted to that project.
     """
     only, role, projects = request.only, request.role, request.projects
     length = None if request.length is None else read_duration(request.length)
@@ -69,7 +69,10 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
 
 
 def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
-    """Returns a warning per unknown project. Scripts may create keys before the project."""
+    """Returns a warning for each project that does not exist.
+
+    This is not an error, because scripts may create a key before creating its project.
+    """
     if not projects:
         return []
     with platform.catalog() as catalog:

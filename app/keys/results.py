@@ -1,4 +1,4 @@
-"""Results of the operations on API keys. Times are RFC 3339 in UTC."""
+"""Result types for API key operations. Timestamps are RFC 3339 in UTC."""
 
 from typing import NotRequired
 
@@ -8,8 +8,9 @@ from typing_extensions import TypedDict
 class ListedApiKey(TypedDict):
     """An active API key, without its secret.
 
-    ``project`` is the project whose owners manage the key, and ``only`` has the patterns that
-    limit it. Its ``role`` applies in ``projects``, or everywhere if that is absent.
+    ``project`` is the project whose owners manage the key. ``only`` lists the resource patterns
+    that the key is restricted to. ``role`` applies to ``projects``, or to all projects if that
+    field is absent.
     """
 
     name: str

@@ -59,24 +59,27 @@ def subject_of(
         return _KINDS[argument], path[argument]
     if area == "keys":
         return "Key", name or "all"
-    is_named = platform.project not in ("", STORED)
-    return ("Project", platform.project) if is_named else (PLATFORM, area)
+    has_project = platform.project not in ("", STORED)
+    return ("Project", platform.project) if has_project else (PLATFORM, area)
 
 
 def summarize_request(body: BaseModel | None) -> str:
     """Summarizes a request's fields, omitting definitions, code, rows and folders."""
     fields = {} if body is None else body.model_dump(by_alias=True, exclude_unset=True)
-    skipped = ("name", "table", *_PRIVATE_FIELDS)
+    excluded_fields = ("name", "table", *_PRIVATE_FIELDS)
     parts = [
         f"{n}={_summarize_value(value)}"
         for n, value in fields.items()
-        if value and n not in skipped
+        if value and n not in excluded_fields
     ]
     return ", ".join(parts)[:_MAX_SUMMARY_LENGTH]
 
 
 def call_outcome(operation: str, body: BaseModel | None, result: Any) -> tuple[str, str]:
-    """Returns a completed call's outcome and reason. Some results indicate a failure."""
+    """Returns the audit outcome and reason for a call that did not raise.
+
+    The outcome is still FAILED if the result reports a problem.
+    """
     if getattr(body, "dry_run", False):
         return DRY_RUN, ""
     if operation == "cancel" and result["phase"] != CANCELLED:

@@ -42,7 +42,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.serving.web.problem import status_of
 
 interface: ContextVar[str] = ContextVar("tondo_interface", default="")
-"""The protocol of the current call, for the audit log, unless it is HTTP or Python."""
+"""The current call's protocol (such as MCP) for the audit log. Empty for HTTP and Python."""
 _API = "/api/v1"
 NewFile = NewType("NewFile", str)
 """The path of an operation's output file. HTTP clients can download it afterward."""
@@ -57,7 +57,7 @@ _FILE_SCHEMA: dict[str, Any] = {"format": "file"}
 
 
 def file_field(default: Any = ..., **options: Any) -> Any:
-    """Declares a field that holds a file path or, over HTTP, an uploaded file's id."""
+    """Declares a request field for a file: a local path, or an upload id over HTTP."""
     return Field(default, json_schema_extra=_FILE_SCHEMA, **options)
 
 
@@ -73,10 +73,10 @@ def local_identity(project: str = "") -> Identity:
 
 
 class Scope(Enum):
-    """The projects in which a caller needs an operation's role.
+    """The projects in which a caller must have an operation's role.
 
-    ``EVERYWHERE`` means all projects. ``CHOSEN`` means any one; the operation filters out the
-    others.
+    ``EVERYWHERE`` requires the role in all projects. ``CHOSEN`` requires it in at least one, and
+    the operation must filter its results by project.
     """
 
     EVERYWHERE = "everywhere"
@@ -87,7 +87,8 @@ class Scope(Enum):
 class Operation(Generic[P, R]):
     """A function exposed at an API path, with its required role.
 
-    ``noted`` is the resource kind to audit, for changes that create no other audit log entry.
+    ``changes`` is true for write operations. If ``noted`` is set, every call is audited under that
+    resource kind. Set it for writes that would otherwise leave no audit log entry.
     """
 
     function: Callable[P, R]
@@ -111,14 +112,14 @@ class Operation(Generic[P, R]):
 
     @cached_property
     def signature(self) -> inspect.Signature:
-        """The function's parameters, with their types."""
+        """The function's signature, with annotations evaluated."""
         return inspect.signature(self.function, eval_str=True)
 
     @property
     def is_long_running(self) -> bool:
         """Whether the API runs the operation in the background while callers poll."""
         return any(
-            part.annotation == ProgressCallback for part in self.signature.parameters.values()
+            param.annotation == ProgressCallback for param in self.signature.parameters.values()
         )
 
     @property
@@ -129,7 +130,7 @@ class Operation(Generic[P, R]):
     @property
     def writes_file(self) -> bool:
         """Whether the operation writes an output file."""
-        return any(part.annotation is NewFile for part in self.signature.parameters.values())
+        return any(param.annotation is NewFile for param in self.signature.parameters.values())
 
     @property
     def fields(self) -> Collection[str]:
@@ -179,16 +180,18 @@ class Operation(Generic[P, R]):
 
     def request(self, **arguments: Any) -> tuple[str, str, Any, dict[str, Any]]:
         """Returns the HTTP method, path, body and query for a call to the control API."""
-        parts = self._path_params(arguments)
-        names = {name: quote(text.replace("/", SLASH), safe="") for name, text in parts.items()}
+        path_params = self._path_params(arguments)
+        names = {
+            name: quote(text.replace("/", SLASH), safe="") for name, text in path_params.items()
+        }
         path = self.path.format(**names)
-        rest = {
+        query = {
             name: value
             for name, value in arguments.items()
-            if name not in parts and value is not None
+            if name not in path_params and value is not None
         }
-        bodies = [rest.pop(name) for name in [*rest] if is_body(self.parts[name].annotation)]
-        return self.method, path, next(iter(bodies), None), rest
+        bodies = [query.pop(name) for name in [*query] if is_body(self.parts[name].annotation)]
+        return self.method, path, next(iter(bodies), None), query
 
     @contextmanager
     def audit_errors(
@@ -265,15 +268,15 @@ def _hidden_from(who: Identity) -> Iterator[None]:
         raise Hidden(error.what, error.hint) from error
 
 
-def is_body(kind: Any) -> bool:
+def is_body(annotation: Any) -> bool:
     """Checks whether a parameter type is a request body model."""
-    return isinstance(kind, type) and issubclass(kind, BaseModel)
+    return isinstance(annotation, type) and issubclass(annotation, BaseModel)
 
 
-def validate_body(kind: type[Body], body: Any) -> Body:
+def validate_body(model: type[Body], body: Any) -> Body:
     """Validates a request body against its model. Raises BadInput."""
     try:
-        return kind.model_validate(body)
+        return model.model_validate(body)
     except ValidationError as error:
         detail = error.errors()[0]
         location = ".".join(map(str, detail["loc"]))
@@ -296,7 +299,7 @@ def check_caller(
             projects = require_visible(who, platform, names)
         for project in projects:
             if role is Role.DEVELOPER and "kind" in names and not who.may(role, project):
-                role = role_for(kind_of(names["kind"]))  # the hint must name a role that works
+                role = role_for(kind_of(names["kind"]))  # report the role actually required
             require_role(who, role, project)
     elif scope is Scope.EVERYWHERE:
         require_role(who, role, EVERYWHERE)

@@ -29,7 +29,7 @@ class SentRows(BaseModel):
 
 @operation("POST", "/rows", Role.VIEWER, Scope.CHOSEN, changes=False)
 def send_rows(platform: Platform, who: Identity, request: SentRows) -> UploadedFile:
-    """Stores rows in a file that is retained for a day, and returns its id."""
+    """Uploads rows as a temporary file and returns the file id. The file expires after a day."""
     text = orjson.dumps(request.rows)
     return {"file": OperationStore(platform.home.work).receive(who.name, "rows.json", text)}
 
@@ -52,13 +52,13 @@ def read_rows(
 
 @operation("GET", "/work/{work}/state", Role.VIEWER, Scope.CHOSEN)
 def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
-    """Returns the result or progress of background work, or its error if it failed."""
+    """Returns a background operation's progress or result, or its error if it failed."""
     store = OperationStore(platform.home.work)
     progress = store.progress(who.name, work)
     try:
         result = store.result(who.name, work)
     except TondoError as error:
-        mark_recorded(error)  # it is the work's error, not this request's
+        mark_recorded(error)  # the background operation failed, not this request
         raise
     has_ended = result is not None
     return {"ended": has_ended, "result": result, "progress": None if has_ended else progress}
@@ -66,7 +66,7 @@ def show_work(platform: Platform, who: Identity, work: str) -> WorkState:
 
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)
 def cancel_work(platform: Platform, who: Identity, work: str) -> CancelledWork:
-    """Cancels running background work."""
+    """Cancels a running background operation."""
     if OperationStore(platform.home.work).cancel(who.name, work):
         try_record_change(platform, "Work", work, "cancel")
     return {"cancelled": work}

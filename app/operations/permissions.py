@@ -30,11 +30,11 @@ def require_role(identity: Identity, role: Role, project: str) -> None:
         raise forbidden(identity, role, "all projects")
     if not identity.may(Role.VIEWER, project):
         raise no_access(identity, role)
-    current = identity.role_in(project)
-    assert current is not None
+    current_role = identity.role_in(project)
+    assert current_role is not None
     message = (
         f"{identity.name} needs the {role.word} role in project {project}, "
-        f"but has the {current.word} role"
+        f"but has the {current_role.word} role"
     )
     if identity.name.startswith(KEY):
         raise Forbidden(message, f"Ask an owner of {project} for a key with the {role.word} role.")
@@ -75,7 +75,7 @@ def not_found(noun: str, name: str) -> NotFound:
 
 @contextmanager
 def mask_not_found(identity: Identity, noun: str, name: str) -> Iterator[None]:
-    """Replaces any NotFound by ``not_found``, unless the caller can see all projects."""
+    """Replaces NotFound with a generic error, unless the caller can view all projects."""
     try:
         yield
     except NotFound:
@@ -87,7 +87,7 @@ def mask_not_found(identity: Identity, noun: str, name: str) -> Iterator[None]:
 def scope_to_caller(platform: Platform, who: Identity) -> Platform:
     """Returns a view of the platform that resolves names in the caller's project.
 
-    A caller with a role in only one project works in that one.
+    If the caller has a role in only one project, that project is the default.
     """
     projects = [project for project in who.roles if project != EVERYWHERE]
     project = who.project or (projects[0] if len(projects) == 1 else "")

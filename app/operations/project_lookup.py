@@ -61,7 +61,7 @@ def family_project(platform: Platform, family: str) -> str:
 
 
 def resource_project(resource: Resource, families: Mapping[str, str]) -> str:
-    """Returns a resource's project. A run without a project inherits its model's."""
+    """Returns a resource's project. A run defaults to its model family's project."""
     if resource.kind == "Run":
         return resource.project or families.get(resource.spec["model"], "")
     return resource.name if resource.kind == "Project" else resource.project
@@ -78,7 +78,7 @@ def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
 
 
 def _resource(platform: Platform, kind: str, name: str) -> str:
-    """Returns a resource's project, even after deletion, since it can be restored."""
+    """Returns a resource's project. Also finds deleted resources, which can be restored."""
     with platform.catalog() as catalog:
         stored, events = catalog.find(kind, name), catalog.events(kind, name)
         previous = events[-1].was if events else None
@@ -93,8 +93,8 @@ def _resource(platform: Platform, kind: str, name: str) -> str:
 def _view(platform: Platform, name: str) -> str:
     """Returns the project of a feature view or request view, which share a namespace."""
     with platform.catalog() as catalog:
-        has_source = catalog.find("RequestView", name) is None
-    return _resource(platform, "FeatureView" if has_source else "RequestView", name)
+        is_feature_view = catalog.find("RequestView", name) is None
+    return _resource(platform, "FeatureView" if is_feature_view else "RequestView", name)
 
 
 def _family_lookup(argument: str) -> ProjectLookup:
@@ -113,7 +113,7 @@ def resolve_path_names(platform: Platform, path: Mapping[str, str]) -> dict[str,
 
 
 SLASH = "%2F"
-"""Replaces the slash of ``project/name`` in API paths, so the slash is encoded twice."""
+"""The escape for the slash in ``project/name``. It is URL-encoded again in API paths."""
 _KINDS: Mapping[str, str] = {
     "deployment": "Deployment",
     "experiment": "Experiment",

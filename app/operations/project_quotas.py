@@ -1,4 +1,4 @@
-"""Lets project members read the quotas that apply to them, although operators own all quotas."""
+"""Grants project members read access to the quotas that apply to their projects."""
 
 from __future__ import annotations
 

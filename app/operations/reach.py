@@ -24,7 +24,7 @@ from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 
 RequiredRole = tuple[Role, str]
-"""A role, and the project in which a change needs it."""
+"""A (role, project) pair that a change requires."""
 _AUTOMATION_KINDS = frozenset({"Rule", "Schedule"})
 _OWNER_ONLY_KINDS = frozenset({"Chain", "Deployment", "Experiment", "Project", *_AUTOMATION_KINDS})
 """The kinds that only owners can change, because they affect production directly."""
@@ -46,12 +46,12 @@ class ChangePermissions:
 
     def needs(self, resource: Resource) -> Iterator[RequiredRole]:
         """Yields the roles required to change a resource, starting with its own project."""
-        is_for_all = resource.kind == "Quota"
-        yield role_for(resource.kind), EVERYWHERE if is_for_all else resource_project(resource, {})
+        is_global = resource.kind == "Quota"
+        yield role_for(resource.kind), EVERYWHERE if is_global else resource_project(resource, {})
         yield from self.reading(dependencies_of(resource))
         for table in tables_read(resource):
             yield from ((Role.VIEWER, project) for project in self._table_projects(table))
-            if resource.kind == "Source":  # which can also write to it
+            if resource.kind == "Source":  # a source can also write to the table
                 yield from ((Role.DEVELOPER, project) for project in self._table_projects(table))
         if resource.kind in _AUTOMATION_KINDS:
             yield from self._target_roles(resource)
@@ -79,10 +79,10 @@ class ChangePermissions:
                 yield Role.VIEWER, project
 
     def _table_projects(self, table: str) -> set[str]:
-        """Returns the projects whose data is in a table.
+        """Returns the projects whose data a table contains.
 
-        A table without an owner counts as belonging to all projects, as does a name that the
-        platform could later assign to any project's table.
+        Returns ``EVERYWHERE`` if the table has no owner, or if its name could later be assigned to
+        any project's table.
         """
         if table.startswith(LOG_PREFIX):
             names = (table, family_table(table))
@@ -108,7 +108,10 @@ class ChangePermissions:
             yield Role.OWNER, self._projects.get("/".join(target), EVERYWHERE)
 
     def _monitor_roles(self, resource: Resource) -> Iterator[RequiredRole]:
-        """Requires the owner role to monitor another project's model: a rule could retrain it."""
+        """Yields the owner role if a monitor targets another project's model.
+
+        Ownership is required because the monitor could trigger a rule that retrains the model.
+        """
         project = self._projects.get(f"ModelFamily/{resource.spec['family']}", resource.project)
         if project != resource.project:
             yield Role.OWNER, project
@@ -145,13 +148,13 @@ class ChangePermissions:
 
     @cached_property
     def _last_owner(self) -> dict[str, str]:
-        """The project of the latest source on each table and stream."""
+        """Maps each table and stream to the project of its most recently applied source."""
         sources = (each for each in self.applied if each.kind == "Source")
         return {storage: each.project for each in sources for storage in _storage_keys(each)}
 
     @cached_property
     def _logs(self) -> dict[str, str]:
-        """The project of each model whose predictions are in a table."""
+        """Maps each model family with a prediction log to its project."""
         return {
             **dict.fromkeys(self.families, EVERYWHERE),
             **prediction_log_projects(self.resources),
@@ -159,7 +162,7 @@ class ChangePermissions:
 
     @cached_property
     def _models(self) -> defaultdict[str, set[str]]:
-        """The projects that serve a model under a public name."""
+        """Maps each served model name to the projects that deploy it."""
         projects = defaultdict[str, set[str]](set)
         for resource in self.resources:
             if resource.kind == "Deployment":

@@ -13,7 +13,7 @@ from tondo.features.system.clock import Clock
 
 
 class Written(BaseModel):
-    """File format options, for when they cannot be detected; see ``tondo features preview``."""
+    """File format options that override auto-detection. See ``tondo features preview``."""
 
     model_config = ConfigDict(extra="forbid")
 

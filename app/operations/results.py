@@ -6,28 +6,28 @@ from typing_extensions import TypedDict
 
 
 class UploadedFile(TypedDict):
-    """The id of an uploaded file or folder, which is kept for a day."""
+    """The id of an uploaded file or folder. Uploads expire after a day."""
 
     file: str
 
 
 class UploadedSize(TypedDict):
-    """The size of an upload so far, which is the offset of its next part."""
+    """The number of bytes uploaded so far. Use it as the offset of the next chunk."""
 
     bytes: int
 
 
 class StartedWork(TypedDict):
-    """An operation that runs in the background. ``GET /work/{work}`` returns its result."""
+    """The id of a background operation. Poll ``GET /work/{work}`` for the result."""
 
     work: str
 
 
 class WorkState(TypedDict):
-    """The state of an operation that runs in the background.
+    """The state of a background operation.
 
-    ``result`` is null until it has ended, and then follows the ``x-result`` schema of the route
-    that started it. ``progress`` is the current step, the units done and their total.
+    ``result`` is null until the operation finishes, and then matches the ``x-result`` schema of the
+    route that started it. ``progress`` is (current step, completed units, total units).
     """
 
     ended: bool
@@ -36,6 +36,6 @@ class WorkState(TypedDict):
 
 
 class CancelledWork(TypedDict):
-    """The id of background work that was cancelled or had already ended."""
+    """The id of a background operation that was canceled or had already finished."""
 
     cancelled: str

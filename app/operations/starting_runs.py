@@ -14,10 +14,10 @@ _RUN_ID = re.compile(r"\w[\w.-]*")
 
 
 def check_run_recorded(platform: Platform, who: Identity, run: str) -> None:
-    """Raises NotFound if a run that the caller can see was submitted but not yet recorded.
+    """Raises NotFound if a visible run was submitted but is not in the catalog yet.
 
-    Clients poll a run from the moment they start it. This 404 hides nothing, so unlike the usual
-    one it is not a refusal in the audit log.
+    Clients start polling immediately after submitting a run. This 404 does not mask an access
+    denial, so it is not audited as one.
     """
     if not _RUN_ID.fullmatch(run):
         return

@@ -1,7 +1,7 @@
-"""Runs one operation in a separate process.
+"""Runs an operation in a separate process.
 
-``python -m tondo.app.operations.worker FOLDER`` reads the request in the folder, and writes the
-progress and the result, or the error, there.
+``python -m tondo.app.operations.worker FOLDER`` reads a request from the folder. It writes progress
+updates and the final result or error to the same folder.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ def main(folder: Path) -> int:
     with suppress(OSError):  # Linux only
         Path("/proc/self/oom_score_adj").write_text("1000")  # OOM-kill this, not a replica
     request = orjson.loads((folder / REQUEST).read_bytes())
-    os.environ.update(request.pop("variables", {}))  # a model's code acts as the caller too
+    os.environ.update(request.pop("variables", {}))  # model code also runs as the caller
     try:
         write_result(folder, _run_request(folder, **request))
     except Exception as error:
@@ -112,10 +112,12 @@ def _run_request(
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)
     current_work.set(folder.name)
-    type = next((a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), "")
+    file_type = next(
+        (a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), ""
+    )
     for name, parameter in target.signature.parameters.items():
         if parameter.annotation is NewFile:
-            arguments[name] = str(entry_file_path(folder, f"{operation}.{type or 'parquet'}"))
+            arguments[name] = str(entry_file_path(folder, f"{operation}.{file_type or 'parquet'}"))
     for name, parameter in target.parts.items():
         if is_body(parameter.annotation):
             arguments[name] = validate_body(parameter.annotation, arguments[name])
@@ -126,13 +128,13 @@ def _run_request(
 
 def _reporter(folder: Path) -> ProgressCallback:
     """Returns a throttled callback that writes progress to ``folder``."""
-    latest = -_PROGRESS_INTERVAL_S
+    last_update = -_PROGRESS_INTERVAL_S
 
     def advance(step: str, done: int, total: int) -> None:
-        nonlocal latest
-        if monotonic() - latest >= _PROGRESS_INTERVAL_S:
+        nonlocal last_update
+        if monotonic() - last_update >= _PROGRESS_INTERVAL_S:
             write_progress(folder, step, done, total)
-            latest = monotonic()
+            last_update = monotonic()
 
     return advance
 

@@ -14,7 +14,7 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
-_HINT = "Ask an operator to check the platform's settings for single sign-on."
+_HINT = "Ask an operator to check the platform's single sign-on settings."
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +54,10 @@ def fetch_sign_on_config(url: str) -> SignOnConfig:
 class OidcClient:
     """An OpenID Connect client for a platform's identity provider."""
 
-    def __init__(self, offer: SignOnConfig, clock: Clock) -> None:
-        self._offer = offer
-        self._metadata = discover(offer.issuer)
-        self._verifier = TokenVerifier(offer.issuer, [offer.client_id], clock)
+    def __init__(self, config: SignOnConfig, clock: Clock) -> None:
+        self._offer = config
+        self._metadata = discover(config.issuer)
+        self._verifier = TokenVerifier(config.issuer, [config.client_id], clock)
 
     @property
     def parameters(self) -> dict[str, str]:
@@ -77,12 +77,12 @@ class OidcClient:
         """Returns an endpoint's URL. Raises Unavailable if it is missing or insecure."""
         url = str(self._metadata.get(endpoint, ""))
         if not is_secure_url(url):
-            message = f"the provider {self._offer.issuer} has no {endpoint} at an https address"
+            message = f"the provider {self._offer.issuer} does not publish an https {endpoint}"
             raise Unavailable(message, _HINT)
         return url
 
     def post(self, endpoint: str, **form: str) -> JsonReply:
-        """Sends a form to an endpoint."""
+        """Posts a form to a provider endpoint, adding the client credentials."""
         client = {"client_id": self._offer.client_id}
         if self._offer.client_secret:
             client["client_secret"] = self._offer.client_secret
@@ -97,7 +97,7 @@ class OidcClient:
             raise sign_in_error(body)
         claims = self._verifier.claims(body["id_token"])
         if nonce is not None and claims.get("nonce") != nonce:
-            raise Unauthorized("the token belongs to another sign-in", "Try again.")
+            raise Unauthorized("the token belongs to another sign-in attempt", "Try again.")
         return Tokens(
             who=str(claims.get("email") or claims.get("preferred_username") or claims["sub"]),
             token=body["id_token"],
@@ -108,5 +108,5 @@ class OidcClient:
 
 def sign_in_error(body: Mapping[str, Any]) -> Unauthorized:
     """Builds the error for a rejected sign-in, with the provider's reason."""
-    reason = body.get("error_description") or body.get("error") or "it sent no token"
+    reason = body.get("error_description") or body.get("error") or "no token was returned"
     return Unauthorized(f"the provider did not sign you in: {str(reason)[:500]}", _HINT)

@@ -96,7 +96,7 @@ def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping
         server = ThreadingHTTPServer((_HOST, port), Receiver)
     except OSError as error:
         raise Conflict(
-            f"port {port} cannot be used: {error.strerror}", "Choose another one with --port."
+            f"port {port} cannot be used: {error.strerror}", "Choose another port with --port."
         ) from None
     with server:
         thread = Thread(target=server.serve_forever, args=(0.05,), daemon=True)
@@ -143,7 +143,7 @@ def run_device_flow(
                 interval_s += _POLL_INTERVAL_S
             case _:
                 return client.tokens(response)
-    raise Unauthorized("the code was not entered in time", "Run the command again.")
+    raise Unauthorized("the sign-in code expired before it was entered", "Run the command again.")
 
 
 def _seconds(value: object, default: float) -> float:

@@ -55,8 +55,8 @@ def sign_in(
     URL to open.
     """
     url = address(url)
-    offer = fetch_sign_on_config(url)
-    client = OidcClient(offer, clock)
+    config = fetch_sign_on_config(url)
+    client = OidcClient(config, clock)
     if open_page is None and client.has(DEVICE_ENDPOINT):
         tokens = run_device_flow(client, show, clock)
     else:
@@ -67,7 +67,7 @@ def sign_in(
             port,
         )
     with exclusive_file_lock(_folder() / "lock"):
-        _save(_Session(url, offer, tokens))
+        _save(_Session(url, config, tokens))
     return tokens.who
 
 

@@ -1,1 +1,1 @@
-"""Operations as tools for coding agents, over the Model Context Protocol (MCP)."""
+"""Exposes operations to coding agents as Model Context Protocol (MCP) tools."""

@@ -1,4 +1,4 @@
-"""``tondo mcp``."""
+"""The ``tondo mcp`` command."""
 
 from __future__ import annotations
 

@@ -48,25 +48,25 @@ class Tool:
 
     @cached_property
     def arguments(self) -> type[BaseModel]:
-        """A model of the operation's arguments, including the fields of its request body."""
+        """The Pydantic model of the tool's arguments, including the request body fields."""
         fields: dict[str, Any] = {}
-        for name, part in self.operation.parts.items():
-            if is_body(part.annotation):
-                body = part.annotation.model_fields.items()
+        for name, parameter in self.operation.parts.items():
+            if is_body(parameter.annotation):
+                body = parameter.annotation.model_fields.items()
                 fields |= {
                     n: (field.annotation, field) for n, field in body if n not in _PLAN_FIELDS
                 }
-                if _ROWS in file_fields(part.annotation):
-                    is_needed = part.annotation.model_fields[_ROWS].is_required()
+                if _ROWS in file_fields(parameter.annotation):
+                    is_needed = parameter.annotation.model_fields[_ROWS].is_required()
                     fields[_ROWS] = (list[dict[str, Any]] | str | None, ... if is_needed else None)
             else:
-                default = ... if part.default is part.empty else part.default
-                fields[name] = (part.annotation, default)
+                default = ... if parameter.default is parameter.empty else parameter.default
+                fields[name] = (parameter.annotation, default)
         if self.operation.changes:
             fields["confirm"] = (str, Field("", description=_CONFIRM))
         bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
-        is_open = any(body.model_config.get("extra") == "allow" for body in bodies)
-        config = ConfigDict(extra="allow" if is_open else "forbid")
+        allows_extra = any(body.model_config.get("extra") == "allow" for body in bodies)
+        config = ConfigDict(extra="allow" if allows_extra else "forbid")
         return create_model(self.name, __config__=config, **fields)
 
     def answer(self, run: Run, arguments: Mapping[str, Any]) -> Any:
@@ -77,8 +77,8 @@ class Tool:
         request = {name: value for name, value in arguments.items() if name != "confirm"}
         text = json.dumps([self.name, request], sort_keys=True)
         digest = hashlib.sha256(text.encode()).hexdigest()[:12]
-        confirmed, _, position = str(arguments.get("confirm", "")).partition("-")
-        if confirmed == digest:
+        confirmed_digest, _, position = str(arguments.get("confirm", "")).partition("-")
+        if confirmed_digest == digest:
             return self._execute(run, self._confirm_arguments(nested, position))
         plan = self._plan(run, nested)
         confirm = f"{digest}-{plan['position']}" if "position" in plan else digest
@@ -118,7 +118,7 @@ class Tool:
 
     @property
     def _files(self) -> set[str]:
-        """The fields of the request that name files."""
+        """The names of the request fields that reference files."""
         bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
         return {name for body in bodies for name in file_fields(body)}
 
@@ -143,10 +143,12 @@ class Tool:
     def _plan(self, run: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the planned changes, or an empty dict if the operation has no dry run."""
         if self.operation is project_operations.apply:
-            wanted = {n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")}
-            return dict(run(project_operations.plan, wanted=wanted))
-        trial = self._with_body(arguments, "dry_run", True)
-        return {} if trial is None else {"trial": self._execute(run, trial)}
+            desired_state = {
+                n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")
+            }
+            return dict(run(project_operations.plan, wanted=desired_state))
+        dry_run_arguments = self._with_body(arguments, "dry_run", True)
+        return {} if dry_run_arguments is None else {"trial": self._execute(run, dry_run_arguments)}
 
     def _confirm_arguments(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
         """Returns the arguments that apply the plan, with a conflict check where supported."""

@@ -28,12 +28,12 @@ class TimeAxis(Axis):
 
     def ticks(self) -> list[float]:
         """Returns evenly spaced ticks at round times."""
-        rough = (self.high - self.low) / _TICKS
+        min_step = (self.high - self.low) / _TICKS
         step = next(
-            (each for each in _TICK_STEPS_MINUTES if each >= rough), _TICK_STEPS_MINUTES[-1]
+            (each for each in _TICK_STEPS_MINUTES if each >= min_step), _TICK_STEPS_MINUTES[-1]
         )
-        first = -int(-self.low // step)
-        return [float(k * step) for k in range(first, int(self.high // step) + 1)]
+        first_index = -int(-self.low // step)
+        return [float(k * step) for k in range(first_index, int(self.high // step) + 1)]
 
     def text(self, value: float) -> str:
         """Formats a tick as a time of day, or as a date if the axis spans over two days."""
@@ -44,7 +44,10 @@ class TimeAxis(Axis):
 def time_chart(
     title: str, unit: str, lines: Iterable[MetricLine], *, is_share: bool = False
 ) -> Chart | None:
-    """Builds a time series chart of the highest lines, or None if no line has two points."""
+    """Builds a time series chart, or returns None if no line has at least two points.
+
+    If there are more lines than colors, only the lines with the highest peaks are drawn.
+    """
     plot_lines = [line for line in lines if len(line.points) > 1]
     if not plot_lines:
         return None

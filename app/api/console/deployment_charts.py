@@ -65,8 +65,8 @@ def build_deployment_charts(
 
 def median_of(bins: Bins, counts: Sequence[int]) -> float:
     """Estimates a histogram's median, clamped to the outer bin edges."""
-    below = np.cumsum(counts[: len(bins.edges)])
-    return float(np.interp(sum(counts) / 2, below, bins.edges))
+    cumulative_counts = np.cumsum(counts[: len(bins.edges)])
+    return float(np.interp(sum(counts) / 2, cumulative_counts, bins.edges))
 
 
 def _scores(
@@ -75,17 +75,17 @@ def _scores(
     """Yields each version's median score over time, one line per model output."""
     ledger = InputLedger(platform.home.inputs)
     with platform.gallery() as gallery:
-        digests = {number: gallery.get(family, number).digest for number in sorted(versions)}
-    for number, digest in digests.items():
+        digests = {version: gallery.get(family, version).digest for version in sorted(versions)}
+    for version, digest in digests.items():
         try:
             bins = load_package(platform.artifacts().path(digest), digest).baseline().scores
         except NotFound:
             continue
         spans = ledger.course(digest, since)
-        for part, baseline in bins.items():
+        for output, baseline in bins.items():
             if baseline.edges:
-                medians = tuple(_medians(spans, score_name(part), baseline))
-                yield MetricLine((f"version {number}", part), medians)
+                medians = tuple(_medians(spans, score_name(output), baseline))
+                yield MetricLine((f"version {version}", output), medians)
 
 
 def _medians(

@@ -9,11 +9,11 @@ from typing_extensions import TypedDict
 from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck
 
 _MAX_CHECKS = 30
-"""The number of checks that fit side by side."""
+"""The maximum number of drift checks shown in the table."""
 
 
 class DriftCount(TypedDict):
-    """How many of the compared columns drifted in one check."""
+    """The number of drifted and compared columns in one drift check."""
 
     until: str
     drifted: int
@@ -21,7 +21,10 @@ class DriftCount(TypedDict):
 
 
 class DriftCell(TypedDict):
-    """A column in one check; ``strength`` and ``psi`` are None if it was not compared."""
+    """One column's result in one drift check.
+
+    ``strength`` and ``psi`` are None if the column was not compared.
+    """
 
     until: str
     strength: float | None
@@ -63,9 +66,9 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
     if not results:
         return {"latest": None, "rows": [], "segments": [], "segment": ""}
     latest, recent = results[-1], results[-_MAX_CHECKS:]
-    earlier: dict[tuple[str, int], ColumnDrift] = {
-        (column["column"], number): column
-        for number, result in enumerate(recent)
+    history: dict[tuple[str, int], ColumnDrift] = {
+        (column["column"], check_index): column
+        for check_index, result in enumerate(recent)
         for column in result["columns"]
         if column["segment"] == segment
     }
@@ -82,8 +85,8 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
                     "psi": past_result["psi"] if past_result else None,
                     "drifted": past_result is not None and past_result["drifted"],
                 }
-                for number, result in enumerate(recent)
-                for past_result in [earlier.get((column["column"], number))]
+                for check_index, result in enumerate(recent)
+                for past_result in [history.get((column["column"], check_index))]
             ],
         }
         for column in latest["columns"]
@@ -98,7 +101,10 @@ def drift_table(results: Sequence[DriftCheck], segment: str) -> DriftTable:
 
 
 def _has_psi(column: ColumnDrift | None) -> bool:
-    """The threshold of a column without values is infinite, which JSON stores as null."""
+    """Checks whether a column has a finite PSI threshold.
+
+    A column with no values has an infinite threshold, which JSON stores as null.
+    """
     return column is not None and column["psiThreshold"] not in (None, float("inf"))
 
 

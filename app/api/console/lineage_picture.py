@@ -38,7 +38,7 @@ class NodeBox:
 
 @dataclass(frozen=True, slots=True)
 class LineageLayout:
-    """A graph's boxes and edges. ``left_out`` counts the nodes that did not fit."""
+    """The layout of a lineage graph. ``left_out`` counts nodes omitted for lack of space."""
 
     width: int
     height: int
@@ -54,18 +54,18 @@ def layout_lineage(graph: LineageGraph) -> LineageLayout:
     columns: defaultdict[int, list[LineageNode]] = defaultdict(list)
     for node in graph["things"]:
         columns[node["depth"]].append(node)
-    order = [columns[depth] for depth in sorted(columns)]
-    _untangle(order, graph["links"])
-    rows = min(max(map(len, order)), _MAX_ROWS)
+    ordered_columns = [columns[depth] for depth in sorted(columns)]
+    _untangle(ordered_columns, graph["links"])
+    rows = min(max(map(len, ordered_columns)), _MAX_ROWS)
     boxes = {
         node["thing"]: NodeBox(
             node["thing"],
             node["kind"],
             node["name"],
-            number * (_WIDTH + _GAP),
+            column_index * (_WIDTH + _GAP),
             _MARGIN + round((row + (rows - min(len(column), _MAX_ROWS)) / 2 + 0.5) * _HEIGHT),
         )
-        for number, column in enumerate(order)
+        for column_index, column in enumerate(ordered_columns)
         for row, node in enumerate(column[:_MAX_ROWS])
     }
     lines = [
@@ -73,9 +73,11 @@ def layout_lineage(graph: LineageGraph) -> LineageLayout:
         for link in graph["links"]
         if link["from"] in boxes and link["to"] in boxes
     ]
-    width = len(order) * (_WIDTH + _GAP) - _GAP
-    left_out = len(graph["things"]) - len(boxes)
-    return LineageLayout(width, _MARGIN + rows * _HEIGHT, tuple(boxes.values()), lines, left_out)
+    width = len(ordered_columns) * (_WIDTH + _GAP) - _GAP
+    omitted_count = len(graph["things"]) - len(boxes)
+    return LineageLayout(
+        width, _MARGIN + rows * _HEIGHT, tuple(boxes.values()), lines, omitted_count
+    )
 
 
 def _untangle(columns: Sequence[list[LineageNode]], links: Sequence[LineageLink]) -> None:

@@ -10,7 +10,7 @@ function isInUse() {
 
 async function refresh() {
   const response = isInUse() ? null : await fetch(location.href, { signal: AbortSignal.timeout(15000) }).catch(() => ({ ok: false }));
-  main.classList.toggle("paused", !response); // a state that is not refreshed must not stay green
+  main.classList.toggle("paused", !response); // a stale status must not look healthy
   if (response?.redirected) return location.reload();
   if (response) main.classList.toggle("old", !response.ok);
   if (response?.ok) {

@@ -106,7 +106,7 @@ def llm(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     config, charts = LlmHome.of(platform).config, metric_charts(request, platform, _LLM, who)
     if not config.exists():
         return page("llm", who, models=[])
-    from tondo.app.llm.service.assembly import describe, load_config  # needs the extra llm
+    from tondo.app.llm.service.assembly import describe, load_config  # needs the llm extra
 
     models, spend = (
         describe(load_config(config)),
@@ -124,11 +124,11 @@ def erasures(platform: PlatformDep, who: Caller) -> HTMLResponse:
 
 @routes.add("GET", "/erasures/{erasure}", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def proof(platform: PlatformDep, who: Caller, erasure: str) -> HTMLResponse:
-    """Renders an erasure's proof."""
+    """Renders the proof of erasure for one erasure request."""
     for record in erasure_routes.erasures(platform, who):
         if record["erasure"] == erasure:
             return page("proof", who, proof=record)
-    raise NotFound(f"erasure {erasure!r} not found", "Choose one from the list.")
+    raise NotFound(f"erasure {erasure!r} not found", "Choose an erasure from the list.")
 
 
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -141,9 +141,9 @@ def lineage(platform: PlatformDep, who: Caller, of: str) -> HTMLResponse:
 def metric_charts(request: Request, platform: Platform, group: str, who: Identity) -> list[Chart]:
     """Builds the charts for a metric group."""
     recent: RecentMetrics = request.app.state.metrics
-    by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
+    group_label_count = 1 if group == _LLM else 0  # chart each provider separately
     metrics = known_metrics()[group]
-    lines = visible_lines(recent, platform, who, metrics, by)
+    lines = visible_lines(recent, platform, who, metrics, group_label_count)
     return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))
 
 

@@ -78,11 +78,11 @@ def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the home page: open issues, SLOs and recent changes."""
     can_view = cache(partial(who.may, Role.VIEWER))  # called for thousands of deployments
     levels = [each for each in measure_models(platform) if can_view(each.deployment.project)]
-    troubled = (each.data() for each in levels if each.health.state != "ok")
+    unhealthy = (each.data() for each in levels if each.health.state != "ok")
     return page(
         "home",
         who,
-        needed=with_unhealthy(attention_items(platform, who), troubled),
+        needed=with_unhealthy(attention_items(platform, who), unhealthy),
         share=percent,
         levels=[each.data() for each in nsmallest(_MAX_SLO_ROWS, levels, key=_urgency_key)],
         total=len(levels),
@@ -162,11 +162,11 @@ def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
     with platform.gallery() as gallery:
         version = model_record(gallery, find_version(gallery, reference))
     family, name = version["family"], f"{version['family']}:{version['version']}"
-    against = "" if CHAMPION in version["aliases"] else _champion(platform, family)
+    champion = "" if CHAMPION in version["aliases"] else _champion(platform, family)
     with platform.gallery() as gallery:
-        warning = replacement_warning(*(find_version(gallery, n) for n in (name, against or name)))
+        warning = replacement_warning(*(find_version(gallery, n) for n in (name, champion or name)))
     lineage = model_operations.lineage(platform, name)
-    metrics = model_operations.compare(platform, against or name, name)
+    metrics = model_operations.compare(platform, champion or name, name)
     test_metrics = [
         m for m in metrics if m["metric"].startswith("test.") and "=" not in m["metric"]
     ]
@@ -176,7 +176,7 @@ def model(platform: PlatformDep, who: Caller, reference: str) -> HTMLResponse:
         name=name,
         version=version,
         project=family_project(platform, family),
-        against=against,
+        against=champion,
         warning=warning,
         metrics=metrics,
         first=test_metrics,
@@ -352,21 +352,27 @@ def _traffic_charts(request: Request, clock: Clock) -> list[Chart]:
 
 
 def _changes(platform: Platform, who: Identity, limit: int) -> list[ProjectAuditEntry]:
-    """Returns recent changes visible to the caller, based on each change's project at the time."""
-    home, sees_all = subject_project_lookup(platform), who.may(Role.VIEWER, EVERYWHERE)
+    """Returns the recent changes that the caller may view.
+
+    Access depends on the project that owned the resource when it was changed.
+    """
+    project_of, can_view_all = subject_project_lookup(platform), who.may(Role.VIEWER, EVERYWHERE)
 
     def can_view(row: ProjectAuditEntry) -> bool:
-        return sees_all or who.may(Role.VIEWER, row["project"] or home(row["subject"]))
+        return can_view_all or who.may(Role.VIEWER, row["project"] or project_of(row["subject"]))
 
     return latest_changes(platform, limit, can_view)
 
 
 def _urgency_key(level: ModelLevels) -> tuple[bool, float, int]:
-    """Sorts failing deployments first, then by error budget, with low-traffic ones last."""
-    left = level.budget_left
+    """Returns a sort key: failing deployments first, then lowest remaining error budget.
+
+    Deployments with too little traffic to compute a budget sort last.
+    """
+    budget_left = level.budget_left
     return (
         level.health.state not in ("down", "failing"),
-        2.0 if left is None else left,
+        2.0 if budget_left is None else budget_left,
         level.promised.tier,
     )
 

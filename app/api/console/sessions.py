@@ -62,8 +62,8 @@ class Sessions:
     def _add(self, entries: dict[str, _Credential], authorization: str, ttl: int) -> str:
         token, now = secrets.token_urlsafe(32), self._clock.now()
         with self._lock:
-            for old in [key for key, each in entries.items() if each.until <= now]:
-                del entries[old]
+            for expired_token in [key for key, each in entries.items() if each.until <= now]:
+                del entries[expired_token]
             while len(entries) >= _MAX_SESSIONS:
                 del entries[next(iter(entries))]
             entries[token] = _Credential(authorization, now + ttl)
@@ -76,9 +76,9 @@ def check_same_origin(method: str, headers: Mapping[str, str]) -> None:
     Browsers always send origin headers, so a request without them is from a program and is allowed.
     """
     site, origin = headers.get("sec-fetch-site"), headers.get("origin")
-    # A proxy can change the host, but not what the browser says about the site.
+    # Prefer Sec-Fetch-Site, because a proxy may rewrite the Host header.
     is_same_origin = (
         site == "same-origin" if site else urlsplit(origin or "").netloc == headers.get("host")
     )
     if method not in ("GET", "HEAD") and (site or origin is not None) and not is_same_origin:
-        raise Forbidden("the request comes from another site", "Send the request from the console.")
+        raise Forbidden("cross-site requests are not allowed", "Send the request from the console.")

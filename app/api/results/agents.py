@@ -1,4 +1,4 @@
-"""Responses to coding agents, over the Model Context Protocol (MCP)."""
+"""Response types for the Model Context Protocol (MCP) server."""
 
 from typing import Any, Literal, NotRequired
 
@@ -30,7 +30,7 @@ class McpErrorResponse(TypedDict):
 
 
 class UnconfirmedToolCall(TypedDict):
-    """What a tool would change. Repeat the call with ``confirm`` to make the change."""
+    """A preview of a tool's changes. Repeat the call with ``confirm`` to apply them."""
 
     done: Literal[False]
     change: str
@@ -40,7 +40,7 @@ class UnconfirmedToolCall(TypedDict):
 
 
 class RunningToolCall(TypedDict):
-    """A tool call that continues in the background; ``next`` says how to get its result."""
+    """A tool call that is still running. ``next`` explains how to fetch the result."""
 
     work: str
     progress: tuple[str, int, int] | None

@@ -1,4 +1,4 @@
-"""Results about the platform itself: its metrics, console and API description."""
+"""Result types for platform metrics, console sign-in and the OpenAPI document."""
 
 from typing import Any
 
@@ -7,14 +7,14 @@ from typing_extensions import TypedDict
 
 
 class RecentMetricSeries(TypedDict):
-    """A series with its label values; each point is an RFC 3339 time and a value."""
+    """A labeled time series. Each point is an RFC 3339 timestamp and a value."""
 
     labels: tuple[str, ...]
     points: list[tuple[str, float | None]]
 
 
 class ConsoleTicket(TypedDict):
-    """A path that signs the caller in to the console. It works once, within a minute."""
+    """A single-use console sign-in path that expires after one minute."""
 
     path: str
 

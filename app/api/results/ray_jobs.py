@@ -1,4 +1,4 @@
-"""Responses of Ray's Jobs API, which the control API forwards."""
+"""Response types for the proxied Ray Jobs API."""
 
 from typing import Any, NotRequired
 
@@ -7,7 +7,7 @@ from typing_extensions import TypedDict
 
 
 class RayVersion(TypedDict):
-    """The version of Ray; ``version`` is that of its Jobs API."""
+    """Ray's version information. ``version`` is the Jobs API version."""
 
     version: str
     ray_version: str
@@ -25,7 +25,7 @@ class RayJobDriver(TypedDict):
 
 @with_config(ConfigDict(extra="allow"))
 class RayJobDetails(TypedDict):
-    """A Ray job. Times are in milliseconds since 1970.
+    """A Ray job's details. Timestamps are in milliseconds since the Unix epoch.
 
     ``runtime_env`` is empty unless the caller owns the job's project, since it may contain secrets.
     """
@@ -61,12 +61,12 @@ class RayJobLogs(TypedDict):
 
 
 class StoppedRayJob(TypedDict):
-    """Whether the job was stopped; false if it had already ended."""
+    """The result of stopping a job. ``stopped`` is false if the job had already finished."""
 
     stopped: bool
 
 
 class DeletedRayJob(TypedDict):
-    """Whether the job's record was deleted."""
+    """The result of deleting a finished job."""
 
     deleted: bool

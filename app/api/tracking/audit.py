@@ -23,7 +23,7 @@ _LOGGING = re.compile(
     r"|(POST|PATCH) /api/2\.0/mlflow/logged-models(/.*)?"
     r"|(POST|PUT) /api/2\.0/mlflow(-artifacts|/artifacts)/.*"
 )
-"""Frequent writes that are not audited. All others are, including those that MLflow adds later."""
+"""High-volume writes that are not audited. Any other write is audited by default."""
 _NOUNS = {
     "artifacts": "artifact",
     "experiments": "experiment",
@@ -60,8 +60,8 @@ def describe_write(
             name, is_tag, key = rest.partition("/tags/")
         action, fields = f"{verb} tag" if is_tag else verb, {"key": key}
     else:
-        ids = {"runs": "run_id", "experiments": "experiment_id"}
-        name = str(fields.pop(ids.get(area, "name"), "") or fields.get("name", ""))
+        id_fields = {"runs": "run_id", "experiments": "experiment_id"}
+        name = str(fields.pop(id_fields.get(area, "name"), "") or fields.get("name", ""))
         action = f"{verb} alias" if rest == "alias" else rest.replace("-", " ")
     if alias := fields.get("alias"):
         name = f"{name}@{alias}"

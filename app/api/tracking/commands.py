@@ -1,4 +1,4 @@
-"""``tondo mlflow``."""
+"""The ``tondo mlflow`` commands, which start and stop the tracking server."""
 
 from __future__ import annotations
 

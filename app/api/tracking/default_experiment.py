@@ -1,6 +1,7 @@
-"""Gives each workspace the default experiment that MLflow's clients expect.
+"""Provides a default MLflow experiment in every workspace.
 
-A script that sets no experiment uses the id 0, which exists only in the workspace ``default``.
+MLflow clients use experiment id 0 when no experiment is set, but that id exists only in the
+``default`` workspace.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ async def with_default_experiment(
     scope: Scope, receive: Receive, default_id: Callable[[], Awaitable[str]]
 ) -> tuple[Scope, Receive]:
     """Rewrites experiment id 0 in a request to the workspace's default experiment."""
-    if scope["path"].startswith(_FILES):  # uploads are streamed, and name no experiment
+    if scope["path"].startswith(_FILES):  # streamed uploads have no experiment id
         return scope, receive
     query = parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)
     body = await Request(scope, receive).body()

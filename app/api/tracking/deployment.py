@@ -1,6 +1,7 @@
 """Deploys and removes the MLflow server.
 
-Ray reads its settings when it is imported, so that must wait until the cluster is connected.
+Ray is imported lazily, after connecting to the cluster, because it reads its settings at import
+time.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from tondo.app.installation.cluster import Cluster
 
 
 def deploy_mlflow(cluster: Cluster, timeout_s: float = math.inf) -> None:
-    """Starts or replaces the server. Raises Unavailable if it does not start."""
+    """Starts or replaces the MLflow server. Raises Unavailable if startup fails."""
     from tondo.app.api.tracking.on_ray import deploy
 
     try:
@@ -22,7 +23,7 @@ def deploy_mlflow(cluster: Cluster, timeout_s: float = math.inf) -> None:
 
 
 def undeploy_mlflow() -> None:
-    """Stops the server."""
+    """Stops the MLflow server."""
     from tondo.app.api.tracking.on_ray import undeploy
 
     undeploy()

@@ -61,9 +61,9 @@ class Tracking:
         platform: Platform,
         callers: Callers,
         refusals: Refusals,
-        ended: RunEndCallback,
+        on_run_end: RunEndCallback,
     ) -> None:
-        self._mlflow, self._callers, self._on_run_end = mlflow, callers, ended
+        self._mlflow, self._callers, self._on_run_end = mlflow, callers, on_run_end
         self._platform, self._refusals = platform, refusals
         self._workspaces = set[str]()
 
@@ -95,7 +95,7 @@ class Tracking:
             return
         caller.set(who)
         workspace = await self._workspace(project)
-        inner: Scope = {
+        mlflow_scope: Scope = {
             **scope,
             "path": path,
             "root_path": "",
@@ -103,16 +103,16 @@ class Tracking:
         }
         if project:
             default_id = partial(self._default_experiment, project)
-            inner, receive = await with_default_experiment(inner, receive, default_id)
+            mlflow_scope, receive = await with_default_experiment(mlflow_scope, receive, default_id)
         if not is_write:
-            await self._mlflow(inner, receive, send)
+            await self._mlflow(mlflow_scope, receive, send)
         elif is_logging(scope["method"], path):
-            await self._log(inner, receive, send, project, who.name)
+            await self._log(mlflow_scope, receive, send, project, who.name)
         else:
-            await self._write(inner, receive, send, project)
+            await self._write(mlflow_scope, receive, send, project)
 
     async def _lifespan(self, receive: Receive, send: Send) -> None:
-        """Writes the buffered refusals before the process ends."""
+        """Handles ASGI lifespan events, flushing buffered audit entries on shutdown."""
         await receive()
         await send({"type": "lifespan.startup.complete"})
         await receive()
@@ -223,9 +223,9 @@ class Tracking:
 
 
 def _project_of(who: Identity, requested_project: str) -> str:
-    """Returns the requested project, or the caller's only project.
+    """Returns the requested project, defaulting to the caller's only project.
 
-    Raises BadInput if there are several.
+    Raises BadInput if no project was requested and the caller belongs to several.
     """
     projects = sorted(project for project in who.roles if project != EVERYWHERE)
     if requested_project or not projects:

@@ -1,4 +1,4 @@
-"""MLflow's server on the cluster, as one Serve application under ``/mlflow``."""
+"""Runs the MLflow server as a Ray Serve application under ``/mlflow``."""
 
 from __future__ import annotations
 
@@ -66,17 +66,20 @@ def deploy(home: str, timeout_s: float = math.inf) -> None:
 
 
 def await_running(application: Callable[[], Mapping[str, Any]], timeout_s: float) -> None:
-    """Polls Serve's details of an application until it runs. Raises RuntimeError."""
+    """Polls a Serve application until its status is RUNNING.
+
+    Raises RuntimeError if the deployment fails or times out.
+    """
     deadline = time.monotonic() + timeout_s
     while (details := application()).get("status") != "RUNNING":
         if details.get("status") == "DEPLOY_FAILED":
             messages = [each["message"] for each in details["deployments"].values()]
             raise RuntimeError(" ".join(messages) or details["message"])
         if time.monotonic() >= deadline:
-            raise RuntimeError(f"it is not running after {timeout_s:g} s")
+            raise RuntimeError(f"the application is not running after {timeout_s:g} s")
         time.sleep(_POLL_S)
 
 
 def undeploy() -> None:
-    """Stops the server; its files remain."""
+    """Stops the MLflow server without deleting its data."""
     serve.delete(APP)

@@ -39,7 +39,7 @@ def record_finished_run(
 
 
 def _number(value: float | str) -> float | None:
-    """MLflow's JSON has NaN and the infinities as strings."""
+    """Returns a metric value, or None for NaN and infinity, which MLflow sends as strings."""
     return None if isinstance(value, str) else value
 
 

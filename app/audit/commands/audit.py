@@ -23,12 +23,12 @@ def changes(
         str,
         typer.Option(
             metavar="SUBJECT",
-            help="Only changes to KIND, KIND/NAME, FAMILY, FAMILY:VERSION or FAMILY@ALIAS.",
+            help="Filter by KIND, KIND/NAME, FAMILY, FAMILY:VERSION or FAMILY@ALIAS.",
         ),
     ] = "",
-    actor: Annotated[str, typer.Option(help="Only changes by this user.")] = "",
+    actor: Annotated[str, typer.Option(help="Show only changes made by this user.")] = "",
     since: Annotated[
-        str, typer.Option(metavar="TIME", help="Only changes since a time or duration, e.g. 7d.")
+        str, typer.Option(metavar="TIME", help="Start timestamp, or a lookback such as 7d.")
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:

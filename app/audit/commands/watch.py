@@ -21,14 +21,14 @@ def watch(
     since: Annotated[
         str,
         typer.Option(
-            metavar="TOKEN", help="Resume after this token, or pass start for all changes."
+            metavar="TOKEN", help="Resume after this token. Use 'start' to replay all changes."
         ),
     ] = "now",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show each change and each failed or refused attempt as it happens, until Ctrl-C.
+    """Stream changes, including failed and denied attempts, until Ctrl-C.
 
-    With -o json, every line is a change with a token, from which another watch can resume.
+    With -o json, each line includes a token. Pass it to --since to resume from that change.
     """
     with suppress(KeyboardInterrupt), usage():
         for change in current_client().watch(since):

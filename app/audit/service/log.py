@@ -48,15 +48,15 @@ from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
 
 START, NOW = "start", "now"
-"""The tokens of the first change ever recorded, and of the next one."""
+"""Special resume tokens: START replays all changes, and NOW returns only new changes."""
 _CURSOR = r"(\d{1,18})\.(\d{1,18})"
 _TOKEN = re.compile(f"{_CURSOR}-{_CURSOR}(?:-{_CURSOR})?", re.ASCII)
-"""Tokens of earlier releases have only two parts."""
+"""Matches a resume token: three cursors, or two if an older release issued it."""
 _AUDIT_ONLY_KINDS = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
 """The kinds that appear in the audit log but not in the catalog."""
 _POLL_SECONDS = 0.5
 _MAX_SCAN_ENTRIES = 20_000
-"""The scan depth, in entries per log, beyond which the search for recent changes stops."""
+"""The search for recent changes stops once it has scanned this many entries per log."""
 _RECENT_BYTES = 400 * _MAX_SCAN_ENTRIES
 _HASH_DIGITS = 12
 ReadEntries = Callable[..., Sequence[Event | AuditEntry]]
@@ -71,7 +71,7 @@ def changes(
     ``since`` is a time or a duration before now. Raises BadInput if either is invalid.
     """
     subject, start = _normalize_subject(of), _parse_since(since, platform.clock.now())
-    prefixes = tuple(f"{subject}{mark}" for mark in "/:@")  # of a kind, or of a model family
+    prefixes = tuple(f"{subject}{separator}" for separator in "/:@")  # Kind/, family: or family@
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = with_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=start)
@@ -121,7 +121,7 @@ def is_deliberate_change(event: Event) -> bool:
 
 
 def verify(platform: Platform) -> list[AuditLogVerification]:
-    """Verifies the audit logs of the catalog, the model registry and other changes.
+    """Verifies the catalog log, the model registry log and the change log.
 
     ``problem`` names the first entry that was changed, removed or added, and is empty if the log is
     intact. ``since`` is when tamper detection started, or None if it covers the whole log.
@@ -147,10 +147,10 @@ def verify(platform: Platform) -> list[AuditLogVerification]:
 
 def _check_catalog(platform: Platform) -> tuple[int, str | None]:
     with platform.catalog() as catalog:
-        record = catalog.verify()
-    if record.since is None:
-        return record.events, "the next change"
-    return record.events, format_time(record.since) if record.since else None
+        verification = catalog.verify()
+    if verification.since is None:
+        return verification.events, "the next change"
+    return verification.events, format_time(verification.since) if verification.since else None
 
 
 def _check_models(platform: Platform) -> tuple[int, str | None]:
@@ -167,9 +167,10 @@ def _check_others(platform: Platform) -> tuple[int, str | None]:
 
 @dataclass(frozen=True, slots=True)
 class _Cursor:
-    """A cursor into a log: the last delivered entry's position, and its time or hash.
+    """A read position in a log.
 
-    The time or hash tells whether a token belongs to this log.
+    ``at`` is the timestamp or hash of the last delivered entry. It is used to verify that a token
+    came from this log.
     """
 
     position: int = 0
@@ -187,16 +188,16 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
     match this installation's logs.
     """
     if limit < 1:
-        raise BadInput(f"limit is {limit}, but must be at least 1")
+        raise BadInput(f"limit must be at least 1, got {limit}")
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit = cast(Audit, gallery)
         cursors = _parse_token(platform.home, catalog, audit, token)
-        resources, models, others = cursors
+        catalog_cursor, registry_cursor, change_log_cursor = cursors
         flush_audit_log(platform)
-        lines = list(islice(lines_after(platform.home, others.position), limit))
-        entries = with_trainers(catalog, audit.entries(after=models.position, limit=limit))
-        last = entries[-1].position if entries else models.position
-        events = catalog.events(after=resources.position, limit=limit)
+        lines = list(islice(lines_after(platform.home, change_log_cursor.position), limit))
+        entries = with_trainers(catalog, audit.entries(after=registry_cursor.position, limit=limit))
+        last = entries[-1].position if entries else registry_cursor.position
+        events = catalog.events(after=catalog_cursor.position, limit=limit)
         # Defer events newer than the first unread registry entry, so the feed stays in order.
         unread = audit.entries(after=last, limit=1)
     ready_events = takewhile(lambda event: not unread or event.at < unread[0].at, events)
@@ -224,7 +225,7 @@ def latest_changes(
 
     Each entry includes its resource's ``project`` at the time, or "" if that was not recorded.
     """
-    keys = [
+    key_changes = [
         change for change in merge_attempts(_recent_changes(platform.home)) if change.kind == KEY
     ]
     with platform.catalog() as catalog, platform.gallery() as gallery:
@@ -238,9 +239,9 @@ def latest_changes(
                 for event in filter(is_deliberate_change, events)
             ]
             changes += [(*entry_row(entry), "") for entry in entries]
-            changes += [(*change_row(change), "") for change in keys]
+            changes += [(*change_row(change), "") for change in key_changes]
             changes.sort(key=itemgetter(0), reverse=True)
-            # Before this time, a log that was not read to its start may have more.
+            # Results are complete only back to the oldest entry read from each partial log.
             starts = [events[0].at] if events and catalog.position() > depth else []
             starts += [entries[0].at] if entries and audit.position() > depth else []
             since = max(starts, default=0) if depth <= _MAX_SCAN_ENTRIES else 0
@@ -260,7 +261,7 @@ def _recent_changes(home: Home) -> Iterator[AuditChange]:
 
 
 def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
-    """Yields each change after a token as it happens, indefinitely."""
+    """Polls indefinitely, yielding each change recorded after ``token``."""
     while True:
         page = changes_since(platform, token)
         yield from page["changes"]
@@ -282,21 +283,26 @@ def _parse_token(home: Home, catalog: Catalog, audit: Audit, token: str) -> list
     parts = _TOKEN.fullmatch(token)
     if parts is None:
         raise BadInput(
-            f"{token!r} is not a token",
+            f"{token!r} is not a valid resume token",
             f"Pass the token of an earlier change, or {START} or {NOW}.",
         )
-    resources, models = _Cursor(int(parts[1]), int(parts[2])), _Cursor(int(parts[3]), int(parts[4]))
-    actual = (
-        _cursor_at(catalog.events, resources.position),
-        _cursor_at(audit.entries, models.position),
+    catalog_cursor, registry_cursor = (
+        _Cursor(int(parts[1]), int(parts[2])),
+        _Cursor(int(parts[3]), int(parts[4])),
     )
-    others = _Cursor(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
-    if (resources, models) != actual or others != _line_before(home, others.position):
+    actual = (
+        _cursor_at(catalog.events, catalog_cursor.position),
+        _cursor_at(audit.entries, registry_cursor.position),
+    )
+    change_log_cursor = _Cursor(int(parts[5]), int(parts[6])) if parts[5] else _line_before(home)
+    if (catalog_cursor, registry_cursor) != actual or change_log_cursor != _line_before(
+        home, change_log_cursor.position
+    ):
         raise Conflict(
             "the token belongs to another installation, or to entries that no longer exist",
             f"Reload the current state and continue with the token {NOW}, or replay from {START}.",
         )
-    return [resources, models, others]
+    return [catalog_cursor, registry_cursor, change_log_cursor]
 
 
 def _line_before(home: Home, position: int | None = None) -> _Cursor:

@@ -21,8 +21,13 @@ _RECORDS = "records"
 
 def checkpoint_audit_logs(platform: Platform) -> None:
     """Records each audit log file's end offset and last hash in the catalog."""
-    ends = {name: _end(platform.home.root / name) for name in _names(platform.home)}
-    note = {"kind": PLATFORM, "name": _RECORDS, "action": MARK, "what": orjson.dumps(ends).decode()}
+    checkpoints = {name: _end(platform.home.root / name) for name in _names(platform.home)}
+    note = {
+        "kind": PLATFORM,
+        "name": _RECORDS,
+        "action": MARK,
+        "what": orjson.dumps(checkpoints).decode(),
+    }
     with control(platform, "tondo up") as commands:
         commands.ask("note", note)
 
@@ -31,8 +36,8 @@ def find_truncated_logs(platform: Platform) -> Iterator[str]:
     """Yields the files that were deleted or truncated since the last checkpoint."""
     with platform.catalog() as catalog:
         marks = [event for event in catalog.events(PLATFORM, _RECORDS) if event.action == MARK]
-    ends = orjson.loads(marks[-1].data["order"]) if marks else {}
-    for name, (end, digest) in ends.items():
+    checkpoints = orjson.loads(marks[-1].data["order"]) if marks else {}
+    for name, (end, digest) in checkpoints.items():
         path = platform.home.root / name
         if not path.exists() or _end(path, end) != (end, digest):
             yield name

@@ -12,7 +12,10 @@ from tondo.serving.refusals import Refusal
 
 
 def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
-    """Records rejected requests, using a task on the home's node if this node has only a copy."""
+    """Records rejected requests in the audit log.
+
+    If this node has only a copy of the home, a Ray task writes them on the node with the original.
+    """
     if not platform.home.copied.exists():
         record_refusals(platform, refusals)
         return

@@ -1,4 +1,4 @@
-"""Turns the entries of the three logs into the rows of ``tondo audit`` and ``tondo watch``."""
+"""Converts catalog, registry and change log entries to a common audit row format."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ _KEY = "Key"
 
 
 def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
-    """Returns a catalog event's time (UTC µs) and row. ``outcome`` comes from later events."""
+    """Converts a catalog event to a (timestamp in UTC µs, audit row) pair.
+
+    Pass ``outcome`` if a later event determined the outcome.
+    """
     what = event.data.get("order", f"generation {event.generation}")
     if event.action == PHASE:
         what = f"{event.data['from'] or 'none'} -> {event.data['to']}"
@@ -45,7 +48,7 @@ def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
 
 
 def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
-    """Returns a model registry entry's time (UTC µs) and row."""
+    """Converts a model registry entry to a (timestamp in UTC µs, audit row) pair."""
     data, subject = entry.data, entry.subject
     what = f"run {data['run']}" if data.get("run") else ""
     if "alias" in data:
@@ -64,27 +67,30 @@ def with_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[Audit
 
     def set_actor(entry: AuditEntry) -> AuditEntry:
         run = catalog.find("Run", entry.data["run"]) if entry.data.get("run") else None
-        is_its_run = run and run.resource.spec["model"] == entry.subject.partition(":")[0]
-        actor = run.status.detail.get("by") if run and is_its_run else None
+        is_same_model = run and run.resource.spec["model"] == entry.subject.partition(":")[0]
+        actor = run.status.detail.get("by") if run and is_same_model else None
         return replace(entry, actor=actor) if actor else entry
 
     return [set_actor(entry) for entry in entries]
 
 
 def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
-    """Returns a change log entry's time (UTC µs) and row."""
+    """Converts a change log entry to a (timestamp in UTC µs, audit row) pair."""
     change = _upgrade_entry(change)
     subject = f"{change.kind}/{change.name}" if change.kind else change.name
-    is_marked = change.outcome in UNSUCCESSFUL and change.action != "refuse"
-    action = change.action + FAILED_SUFFIX * is_marked
-    times = f"{change.count:,} times" if change.count > 1 else ""
-    what = ", ".join(filter(None, (change.what, times)))
+    needs_suffix = change.outcome in UNSUCCESSFUL and change.action != "refuse"
+    action = change.action + FAILED_SUFFIX * needs_suffix
+    count_text = f"{change.count:,} times" if change.count > 1 else ""
+    what = ", ".join(filter(None, (change.what, count_text)))
     row = _row(change.actor, action, subject, what, change.reason, change.outcome)
     return change.at, {**row, "count": change.count}
 
 
 def later_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> Mapping[int, str]:
-    """Returns the outcomes of training runs and rule decisions, by first event position."""
+    """Returns the latest outcome of each training run and rule decision.
+
+    Each key is the position of the event that started the run or decision.
+    """
     outcomes, latest = dict[int, str](), dict[tuple[str, str], int]()
     for event in events:
         key = event.kind, event.name
@@ -99,12 +105,15 @@ def later_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> 
     for rule in rules:
         state, key = rule_cursor(rule), ("Rule", rule.resource.name)
         if state is not None and state.firing is not None and key in latest:
-            outcomes[latest[key]] = RUNNING  # it retries its latest decision
+            outcomes[latest[key]] = RUNNING  # the rule is retrying its latest decision
     return outcomes
 
 
 def merge_attempts(changes: Iterable[AuditChange]) -> Iterator[AuditChange]:
-    """Yields one entry per attempt, merging the two lines that format 1 wrote for a failure."""
+    """Yields one entry per attempt.
+
+    The legacy log format (version 1) wrote two lines for a failed attempt, which are merged.
+    """
     entries, latest = list[AuditChange](), dict[tuple[str, str, str, str], int]()
     for change in changes:
         if change.format == 1:
@@ -121,7 +130,7 @@ def merge_attempts(changes: Iterable[AuditChange]) -> Iterator[AuditChange]:
 
 
 def _upgrade_entry(change: AuditChange) -> AuditChange:
-    """Infers the outcome of a format 1 entry, where possible."""
+    """Infers the missing outcome of a legacy (format 1) entry, where possible."""
     if change.outcome != NOT_RECORDED:
         return change
     if change.kind == ACCESS:

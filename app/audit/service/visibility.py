@@ -38,11 +38,11 @@ def visible_entries(
         history = OwnershipHistory(catalog)
     # An earlier key with the same name may have been somebody else's.
     keys = (key for key in platform.keys().list() if key.identity.name == who.name)
-    exists_since = next((key.created_at for key in keys), 0)
+    key_created_at = next((key.created_at for key in keys), 0)
 
     def is_visible(entry: AuditLogEntry) -> bool:
         at, subject = parse_time(entry["at"]), entry["subject"]
-        if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= exists_since:
+        if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= key_created_at:
             return True
         if request := _REQUEST.match(subject):
             # Only for the project's own keys, so that other key names are not revealed.

@@ -18,14 +18,14 @@ from tondo.serving.web.access import KINDS
 from tondo.serving.web.project_keys import matches_in, project_of_key
 
 DEFAULT_PATTERNS = tuple(f"{kind}/*" for kind in KINDS)
-"""The default patterns for a project key created without patterns or a role."""
+"""The resource patterns for a project key that specifies neither patterns nor a role."""
 
 
 def stored_name(who: Identity, name: str, projects: Sequence[str] = ()) -> str:
-    """Resolves a key name to its stored form. Raises Forbidden or BadInput.
+    """Returns the name under which a key is stored. Raises Forbidden or BadInput.
 
-    For an owner, the project comes from ``name`` or ``projects``, and defaults to their current
-    one.
+    For a project owner, this is ``PROJECT/NAME``. The project is taken from ``name`` or
+    ``projects``, and defaults to the caller's current project.
     """
     if who.may(Role.OPERATOR, EVERYWHERE):
         return name
@@ -41,15 +41,17 @@ def default_project(who: Identity) -> str:
     """Returns the default project for an owner's keys, or "" if it is ambiguous."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return ""
-    owned = [name for name, role in who.roles.items() if role >= Role.OWNER]
-    return who.project or (owned[0] if len(owned) == 1 and owned != [EVERYWHERE] else "")
+    owned_projects = [name for name, role in who.roles.items() if role >= Role.OWNER]
+    return who.project or (
+        owned_projects[0] if len(owned_projects) == 1 and owned_projects != [EVERYWHERE] else ""
+    )
 
 
 def check_role(who: Identity, role: str) -> None:
     """Raises Forbidden if a caller who is not an operator requests an operator key."""
     if role == Role.OPERATOR.word and not who.may(Role.OPERATOR, EVERYWHERE):
         raise Forbidden(
-            "only an operator can create a key with the role operator",
+            "only an operator can create a key with the operator role",
             "Choose viewer, developer or owner.",
         )
 
@@ -61,7 +63,7 @@ def check_patterns(catalog: Catalog, project: str, only: Sequence[str]) -> None:
     """
     resources = catalog.resources(*SERVED_KINDS, "ModelFamily")
     in_project = [each for each in resources if each.project == project]
-    # A model can get its key before it is deployed.
+    # A key can be created for a model that is not deployed yet.
     families = (f"models/{each.name}" for each in in_project if each.kind == "ModelFamily")
     subjects = {*projects_by_subject(in_project), *families}
     for pattern in only:
