@@ -40,9 +40,10 @@ class StepCache:
         return (self._folder / key).is_dir()
 
     def get(self, key: str, packages: Path) -> Output | None:
-        """Returns the verified output, or None on a miss. Copies a package to ``packages``.
+        """Returns the cached output for ``key``, or None on a cache miss.
 
-        Raises DamagedData, and removes the output, if it has changed since it was cached.
+        A cached model package is copied to ``packages``. If the entry is corrupt, it is evicted and
+        DamagedData is raised.
         """
         entry = self._folder / key
         if not entry.is_dir():
@@ -89,7 +90,10 @@ class StepCache:
 
 
 def family_of_output(folder: Path) -> str:
-    """The model family of a cached output; "" if it is damaged or from an earlier release."""
+    """Returns the model family that a cache entry belongs to.
+
+    Returns "" if the entry is corrupt or was written by a release that did not record the family.
+    """
     try:
         return str(orjson.loads((folder / _RECORD).read_bytes()).get("family", ""))
     except (OSError, orjson.JSONDecodeError):

@@ -23,12 +23,12 @@ ALL = "*"
 _DYNAMIC = frozenset({"__import__", "eval", "exec", "import_module", "run_path"})
 _DOCUMENTED = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 _DEFINES = (*_DOCUMENTED, ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign)
-"""Statements that do nothing but bind names. A loop, say, may also fill a table."""
+"""Statement types that only bind names. Others, such as loops, may have side effects."""
 
 
 @dataclass(frozen=True, slots=True)
 class Code:
-    """The digest of some code, and every name and attribute that occurs in it."""
+    """A digest of a step's source code, and the identifiers that the code references."""
 
     digest: str = ""
     names: frozenset[str] = frozenset()
@@ -45,9 +45,10 @@ def code_of(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -
 
 
 def _definition(function: Callable[..., Any], file: Path) -> tuple[Path, str]:
-    """The file and name of a plain function; the whole model file for anything else.
+    """Returns the file and top-level name at which to start tracing a callable.
 
-    The model file defines or imports everything that such a callable was built from.
+    For anything but a plain function (a closure or lambda, for example), the whole model file is
+    traced, since it defines or imports everything that the callable was built from.
     """
     if not isinstance(function, FunctionType) or function.__closure__ or function.__defaults__:
         return file, ALL
@@ -71,12 +72,12 @@ class _Statement:
 
     def affects(self, needed: set[str]) -> bool:
         """Whether the statement defines or may mutate one of the ``needed`` names."""
-        acts = self.acts and self.reads & needed
-        return ALL in needed or ALL in self.binds or bool(self.binds & needed or acts)
+        may_mutate = self.acts and self.reads & needed
+        return ALL in needed or ALL in self.binds or bool(self.binds & needed or may_mutate)
 
 
 def _bound_names(node: ast.AST) -> Iterator[str]:
-    """The names that a statement defines in its module."""
+    """Yields the module-level names that a statement binds."""
     if isinstance(node, _DOCUMENTED):
         yield node.name
         for inner in ast.walk(node):
@@ -91,7 +92,7 @@ def _bound_names(node: ast.AST) -> Iterator[str]:
 
 
 class _Module:
-    """The statements of a file, and the names in it that are needed so far."""
+    """A parsed source file, with the names and statements that tracing has reached so far."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -107,7 +108,7 @@ class _Module:
         return [_Statement(node) for node in tree.body]
 
     def new_dependencies(self) -> Iterator[_Statement]:
-        """Yields each statement that affects the needed names, once across all calls."""
+        """Yields the not yet visited statements that affect the needed names."""
         for index, statement in enumerate(self.statements):
             if index not in self.used and statement.affects(self.needed):
                 self.used[index] = statement
@@ -115,7 +116,7 @@ class _Module:
 
 
 class _CodeTracer:
-    """Follows names through the modules of a project."""
+    """Traces the dependencies of a definition across a project's modules."""
 
     def __init__(self, folders: Sequence[Path]) -> None:
         self._folders = [folder.resolve() for folder in folders]
@@ -155,7 +156,7 @@ class _CodeTracer:
         return Code(digest.hexdigest(), frozenset(names))
 
     def _name(self, path: Path) -> str:
-        """The path within the project, so that a copy of the project has the same digest."""
+        """Returns the project-relative path, so that moving a project preserves its digest."""
         relative_paths = (
             path.relative_to(f).as_posix() for f in self._folders if path.is_relative_to(f)
         )
@@ -175,7 +176,7 @@ class _CodeTracer:
             yield from ((file, ALL) for file in self._files(roots, submodule))
 
     def _files(self, folders: Iterable[Path], module: str) -> Iterator[Path]:
-        """The file of a module or package, in each folder that has one."""
+        """Yields the source files that a module name resolves to in ``folders``."""
         for folder in folders:
             path = folder.joinpath(*module.split(".")) if module else folder
             files = (path.with_suffix(".py"), path / "__init__.py")

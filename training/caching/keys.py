@@ -52,21 +52,23 @@ class Project:
     folders: tuple[Path, ...]
 
     def code(self, model: CanvasModel, step: str) -> Code:
-        """Returns the code of a custom step; empty for a default step."""
+        """Traces the code of a custom step. Returns an empty result for a default step."""
         function = getattr(model, step, None)
         return Code() if function is None else code_of(function, self.file, self.folders)
 
 
 def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
-    """Returns the model with the fields that cannot affect a step reset to their defaults.
+    """Returns a copy of the model with fields irrelevant to ``step`` reset to their defaults.
 
     ``names`` are the names used in the step's custom code. ``prepare`` sees training parameters
     only if it refers to them, so changing a hyperparameter does not rerun it.
     """
     if _FULL_ACCESS_NAMES.intersection(names):
         return model
-    hidden = [*_METADATA_FIELDS, *(_TRAINING_FIELDS if step == "prepare" else ())]
-    changes = {part.name: _default(part) for part in fields(model) if part.name in hidden}
+    ignored_fields = [*_METADATA_FIELDS, *(_TRAINING_FIELDS if step == "prepare" else ())]
+    changes = {
+        field.name: _default(field) for field in fields(model) if field.name in ignored_fields
+    }
     if step == "prepare" and "parameters" not in names:
         parameters = model.parameters
         changes["parameters"] = {
@@ -96,7 +98,7 @@ def definition_data(model: CanvasModel) -> dict[str, Any]:
 
 
 def digest_of(*parts: Any) -> str:
-    """A digest of some data, the environment, and the code of this release."""
+    """Hashes ``parts`` together with the Python environment and Tondo's source code."""
     return hashlib.sha256(canonical([*parts, _environment(), _release_digest()])).hexdigest()
 
 
@@ -107,13 +109,13 @@ def frame_digest(frame: TrainingFrame) -> str:
     return hashlib.sha256(canonical([files, to_data(frame.plan)])).hexdigest()
 
 
-def _default(part: Any) -> Any:
-    return part.default_factory() if part.default is MISSING else part.default
+def _default(field: Any) -> Any:
+    return field.default_factory() if field.default is MISSING else field.default
 
 
 @lru_cache(maxsize=1)
 def _environment() -> list[str]:
-    """Python, the machine, and each installed distribution with its version."""
+    """Returns the Python version, CPU architecture and installed package versions."""
     folders = [Path(folder) for folder in sys.path if Path(folder).is_dir()]
     distributions = {info.name for folder in folders for info in folder.glob("*.dist-info")}
     return [platform.python_version(), platform.machine(), *sorted(distributions)]
@@ -121,7 +123,7 @@ def _environment() -> list[str]:
 
 @lru_cache(maxsize=1)
 def _release_digest() -> str:
-    """A digest of Tondo's own code that the default steps run."""
+    """Hashes the Tondo source files that the default steps depend on."""
     root = Path(__file__).resolve().parents[2]
     files = (
         file for package in ("features", "training") for file in (root / package).rglob("*.py")

@@ -1,6 +1,6 @@
-"""Writes the outputs of steps as files and reads them back, without pickle.
+"""Serializes and deserializes step outputs without pickle.
 
-A value becomes JSON; its tables, arrays, bytes and packages become files beside it.
+Values are stored as JSON. Tables, arrays, bytes and packages are stored in separate files.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _SCALAR_TYPES = (bool, int, str, type(None))
 
 
 class ValueWriter:
-    """Turns values into JSON-compatible data and writes their large parts into ``folder``.
+    """Serializes values to JSON-compatible data, writing binary content to ``folder``.
 
     If ``folder`` is None, values that need a file are rejected.
     """
@@ -81,7 +81,7 @@ class ValueWriter:
 def read_value(data: Any, folder: Path, packages: Path) -> Any:
     """Deserializes the result of ``ValueWriter.data``. Copies a package to ``packages``.
 
-    Verify the files first. Raises DamagedData for data of another release.
+    The caller must verify the files first. Raises DamagedData if the format is unknown.
     """
     if isinstance(data, (*_SCALAR_TYPES, float)):
         return data

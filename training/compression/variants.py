@@ -1,4 +1,4 @@
-"""Builds variants of a model, measures each on the same rows, and picks one."""
+"""Builds compressed variants of a model, benchmarks them and selects the cheapest."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ BuiltModel = tuple[CanvasModel, Package]
 class Variant:
     """A model variant and its measurements.
 
-    ``value`` is the primary metric on the test rows, and ``loss`` how much worse that is than the
-    original's. ``profile`` is the result of ``profile_of``.
+    ``value`` is the primary metric on the test set, and ``loss`` is its degradation relative to
+    the original model. ``profile`` contains the latency and size measurements.
     """
 
     name: str
@@ -122,18 +122,18 @@ def _measure_variants(models: Mapping[str, BuiltModel], test: Split) -> list[Var
 def _prune(
     context: RunContext, package: Package, validate: Split, max_loss: float
 ) -> BuiltModel | None:
-    """Drops as many columns as ``max_loss`` allows on the validation rows, using bisection."""
+    """Binary-searches for the smallest column set that validates within ``max_loss``."""
     model, baseline = context.model, _primary_metric(package, validate)
     names, best = _columns_by_importance(package, validate), None
-    safe_count, too_many = 0, len(names)
-    while too_many - safe_count > 1:
-        count = (safe_count + too_many) // 2
+    safe_count, unsafe_count = 0, len(names)
+    while unsafe_count - safe_count > 1:
+        count = (safe_count + unsafe_count) // 2
         candidate = replace(model, without=(*model.without, *names[:count]))
-        built = _build_variant(context, candidate, f"without {count} columns")
-        if _loss(model.metric, baseline, _primary_metric(built[1], validate)) <= max_loss:
-            safe_count, best = count, built
+        variant = _build_variant(context, candidate, f"without {count} columns")
+        if _loss(model.metric, baseline, _primary_metric(variant[1], validate)) <= max_loss:
+            safe_count, best = count, variant
         else:
-            too_many = count
+            unsafe_count = count
     return best
 
 

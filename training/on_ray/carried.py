@@ -18,7 +18,7 @@ _CHUNK_BYTES = 1 << 26
 
 @dataclass(frozen=True, slots=True)
 class SharedFile:
-    """A file stored in chunks in Ray's object store, available while its owner process lives."""
+    """A file stored as chunks in Ray's object store until its owner process exits."""
 
     name: str
     pieces: Sequence[Any]
@@ -36,8 +36,8 @@ class SharedFile:
 def share_file(path: Path) -> SharedFile:
     """Makes a file available to other nodes."""
     with path.open("rb") as file:
-        pieces = [ray.put(piece) for piece in iter(lambda: file.read(_CHUNK_BYTES), b"")]
-        return SharedFile(path.name, pieces or [ray.put(b"")])
+        chunks = [ray.put(chunk) for chunk in iter(lambda: file.read(_CHUNK_BYTES), b"")]
+        return SharedFile(path.name, chunks or [ray.put(b"")])
 
 
 def with_files(job: TrainingJob, files: Sequence[SharedFile]) -> TrainingJob:

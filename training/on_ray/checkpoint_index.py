@@ -1,7 +1,7 @@
-"""Keeps a run resumable if its controller is killed while it writes its list of checkpoints.
+"""Backs up Ray Train's checkpoint index so that a run can resume after a controller crash.
 
-Ray Train overwrites that file in place, and refuses to start a run whose list is incomplete. So a
-copy is made after each write: only one of the two files can be incomplete at any time.
+Ray Train overwrites the index in place and refuses to start if it is truncated. A backup is written
+after each update, so at most one of the two files is incomplete at any time.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _log = logging.getLogger(__name__)
 
 
 class CheckpointIndex(UserCallback):  # type: ignore[misc]
-    """The list of checkpoints in a run's folder. Pass it to the run as a callback."""
+    """A Ray Train callback that backs up and repairs a run's checkpoint index."""
 
     def __init__(self, files: FileSystem, folder: str) -> None:
         self._files = files
@@ -29,12 +29,15 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
         self._backup = f"{folder}/{BACKUP}"
 
     def after_report(self, run_context: Any, metrics: Any, checkpoint: Any) -> None:
-        """Runs in the controller, once Ray has written the list."""
+        """Backs up the index. Ray calls this in the controller after updating it."""
         if checkpoint is not None:
             self.repair()
 
     def repair(self) -> None:
-        """Makes both files complete and equal. If neither is complete, the run starts over."""
+        """Backs up a valid index, or restores a corrupt index from the backup.
+
+        If neither file is valid, the index is deleted and training restarts from scratch.
+        """
         if index := self._read_complete(self._index):
             self._write(self._backup, index)
         elif backup := self._read_complete(self._backup):

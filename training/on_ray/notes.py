@@ -1,4 +1,4 @@
-"""Small values shared between the processes of a training run, in files or through Ray."""
+"""Key-value stores for sharing state between the processes of a training run."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ _SUFFIX = ".json"
 
 
 class Notes(Protocol):
-    """A key-value store shared by all workers. A read sees every write that completed before it."""
+    """A strongly consistent key-value store shared by a training run's workers."""
 
     def read(self, name: str) -> Any:
-        """Returns the latest value for a name, or None if there is none."""
+        """Returns the value stored under ``name``, or None if it is not set."""
         ...
 
     def write(self, name: str, data: object) -> None:
-        """Sets the value for a name."""
+        """Stores a JSON-serializable value under ``name``."""
         ...
 
     def remove(self, name: str) -> None:
-        """Removes a name, if it exists."""
+        """Deletes the value stored under ``name``, if any."""
         ...
 
     def names(self) -> list[str]:
-        """All names, in any order."""
+        """Returns all keys in arbitrary order."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class FileNotes(Notes):
-    """Notes in a folder that all processes share."""
+    """A key-value store backed by JSON files in a shared folder."""
 
     folder: Path
 
@@ -63,7 +63,7 @@ class FileNotes(Notes):
 
 @dataclass(frozen=True, slots=True)
 class RayNotes(Notes):
-    """Notes for processes on nodes that share no disk; ``run`` tells runs apart."""
+    """A Ray-backed key-value store for nodes without a shared disk, namespaced by ``run``."""
 
     run: str
 
@@ -78,8 +78,8 @@ class RayNotes(Notes):
         _SHARED.remove(self._key(name))
 
     def names(self) -> list[str]:
-        folder = self._key("")
-        return [name.removeprefix(folder) for name in _SHARED.names(folder)]
+        prefix = self._key("")
+        return [name.removeprefix(prefix) for name in _SHARED.names(prefix)]
 
     def _key(self, name: str) -> str:
         return f"{self.run}/{name}"
@@ -87,7 +87,7 @@ class RayNotes(Notes):
 
 @dataclass(frozen=True, slots=True)
 class PreemptionNotice:
-    """Makes all workers save a checkpoint and exit after the same round when one is preempted.
+    """Coordinates preemption so that all workers checkpoint and exit after the same round.
 
     ``is_given`` returns whether this worker has received a preemption notice. ``name`` is the
     attempt's key in ``notes``. Rounds are synchronized, so a value written after one round is
@@ -101,16 +101,19 @@ class PreemptionNotice:
 
     def is_last(self, rounds: int) -> bool:
         """Whether to stop after ``rounds`` rounds. Each worker calls this after every round."""
-        last = self._last_round()
-        if last is None and self.is_given():
-            last = rounds if self.workers == 1 else rounds + 1
-            self.notes.write(self.name, last)
-        return last == rounds
+        last_round = self._last_round()
+        if last_round is None and self.is_given():
+            last_round = rounds if self.workers == 1 else rounds + 1
+            self.notes.write(self.name, last_round)
+        return last_round == rounds
 
     def is_over(self, rounds: int) -> bool:
-        """Whether the agreed last round has been reached. Some models can only stop later."""
-        last = self._last_round()
-        return last is not None and last <= rounds
+        """Returns whether training has reached or passed the agreed final round.
+
+        Some models cannot stop at exactly that round.
+        """
+        last_round = self._last_round()
+        return last_round is not None and last_round <= rounds
 
     def _last_round(self) -> int | None:
         rounds: int | None = self.notes.read(self.name)

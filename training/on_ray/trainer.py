@@ -1,4 +1,4 @@
-"""Training on Ray Train, with checkpoints. A resumed run gives the same model."""
+"""Fault-tolerant training on Ray Train. Resuming from a checkpoint produces the same model."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ class RayTrainer(Trainer):
         self._framework = framework
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        started, notes = time.perf_counter(), self._notes(job)
+        start_time, notes = time.perf_counter(), self._notes(job)
         notes.remove(_ERROR)
         job = replace(
             job,
@@ -107,9 +107,9 @@ class RayTrainer(Trainer):
                 f"{job.name} ended without a checkpoint",
                 f"See the files in {self._storage}/{job.name}.",
             )
-        last, seconds = _load_checkpoint(result.checkpoint), time.perf_counter() - started
+        checkpoint, seconds = _load_checkpoint(result.checkpoint), time.perf_counter() - start_time
         attempts = len(notes.read(_ATTEMPTS))
-        fitted = local_trainer(self._framework).finish(job, last, seconds, attempts)
+        fitted = local_trainer(self._framework).finish(job, checkpoint, seconds, attempts)
         return replace(fitted, from_disk=bool(notes.read(_FROM_DISK)))
 
     def _notes(self, job: TrainingJob) -> Notes:
@@ -167,8 +167,8 @@ class RayTrainer(Trainer):
 
 def _failure(job: TrainingJob, error: Exception) -> TrainingError:
     """Converts a Ray failure to a TrainingError without the traceback."""
-    workers = getattr(error, "worker_failures", {0: error})
-    reason = str(next(iter(workers.values()))).strip()
+    failures = getattr(error, "worker_failures", {0: error})
+    reason = str(next(iter(failures.values()))).strip()
     if _NO_MEMORY in reason:
         return TrainingError(
             f"{job.name}: a worker was killed because its node ran out of memory",
@@ -192,7 +192,7 @@ def _ray_class(workers: int | tuple[int, int], framework: str) -> Any:
 
 
 def _install_sigterm_handler() -> None:
-    """Treats SIGTERM as a preemption notice. Must run on the main thread, which does not train."""
+    """Handles SIGTERM as a preemption notice. Must be called from the main thread."""
     previous_handler = signal.getsignal(signal.SIGTERM)
 
     def on_sigterm(number: int, frame: Any) -> None:
@@ -241,10 +241,10 @@ def _train_worker(config: dict[str, Any]) -> bool:
     notice = PreemptionNotice(notes, f"notice-{attempt}", world_size, _PREEMPTED.is_set)
     threading.Thread(target=_watch_node, daemon=True).start()
 
-    def save(saved: Checkpoint) -> None:
+    def save(checkpoint: Checkpoint) -> None:
         notes.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
-        _save(saved, job, notes, rank)
-        if notice.is_over(saved.rounds):
+        _save(checkpoint, job, notes, rank)
+        if notice.is_over(checkpoint.rounds):
             raise _Preempted
 
     try:
@@ -263,24 +263,26 @@ def _train_worker(config: dict[str, Any]) -> bool:
 
 
 def _with_network(job: TrainingJob) -> TrainingJob:
-    """The job with the addresses of all workers, which LightGBM takes as parameters."""
+    """Returns the job with LightGBM's distributed training parameters added."""
     from ray.train.lightgbm import get_network_params
 
-    shared = {"tree_learner": "data", "pre_partition": True, **get_network_params()}
-    return replace(job, parameters={**job.parameters, **shared})
+    network_parameters = {"tree_learner": "data", "pre_partition": True, **get_network_params()}
+    return replace(job, parameters={**job.parameters, **network_parameters})
 
 
-def _save(saved: Checkpoint, job: TrainingJob, notes: Notes, rank: int) -> None:
-    """Reports the metrics; the first worker also saves the checkpoint."""
-    numbers = saved.numbers()
+def _save(checkpoint: Checkpoint, job: TrainingJob, notes: Notes, rank: int) -> None:
+    """Reports metrics to Ray Train. Rank 0 also uploads the checkpoint."""
+    metrics = checkpoint.numbers()
     if rank != 0:
-        ray.train.report(numbers)
+        ray.train.report(metrics)
         return
     with tempfile.TemporaryDirectory() as folder:
-        write_checkpoint(Path(folder), saved)
-        local = ray.train.Checkpoint.from_directory(folder)
-        ray.train.report(numbers, checkpoint=local, checkpoint_upload_fn=_upload_checkpoint)
-    notes.write(_PROGRESS, [saved.rounds, job.rounds, numbers])
+        write_checkpoint(Path(folder), checkpoint)
+        ray_checkpoint = ray.train.Checkpoint.from_directory(folder)
+        ray.train.report(
+            metrics, checkpoint=ray_checkpoint, checkpoint_upload_fn=_upload_checkpoint
+        )
+    notes.write(_PROGRESS, [checkpoint.rounds, job.rounds, metrics])
 
 
 def _upload_checkpoint(checkpoint: Any, name: str) -> Any:
@@ -298,7 +300,7 @@ def _load_checkpoint(checkpoint: Any) -> Checkpoint:
 
 @contextmanager
 def _record_usage(notes: Notes) -> Iterator[None]:
-    """Records the compute time that workers use in the block, up to their last checkpoints."""
+    """Records the workers' compute time on exit, as of their last checkpoints."""
     try:
         yield
     finally:
@@ -315,16 +317,16 @@ def _forward_progress(notes: Notes, report: Report) -> Iterator[None]:
         return
     stop = threading.Event()
 
-    def follow() -> None:
-        latest, is_over = None, False
-        while not is_over:
-            is_over = stop.wait(_POLL_SECONDS)
+    def poll() -> None:
+        latest, is_stopped = None, False
+        while not is_stopped:
+            is_stopped = stop.wait(_POLL_SECONDS)
             progress = notes.read(_PROGRESS)
             if progress != latest:
                 latest = progress
                 report(Progress("train", *progress))
 
-    thread = threading.Thread(target=follow, daemon=True)
+    thread = threading.Thread(target=poll, daemon=True)
     thread.start()
     try:
         yield

@@ -1,1 +1,1 @@
-"""Trainers, one module for each library. Import only the one you need."""
+"""Trainer implementations, one module per ML library. Import only the module you need."""

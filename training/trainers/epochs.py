@@ -1,4 +1,4 @@
-"""Trains a network epoch by epoch, on one worker or several, and keeps the best one."""
+"""The training loop for neural networks, with data parallelism and early stopping."""
 
 from __future__ import annotations
 
@@ -72,33 +72,37 @@ class TrainingLoop:
         save_now: Callable[[Checkpoint], None],
         is_urgent: IsUrgent = never,
     ) -> Checkpoint:
-        """Trains from ``start`` until all epochs are done or early stopping applies.
+        """Trains from checkpoint ``start`` and returns the final checkpoint.
 
-        Sets the scale of numeric labels first. Calls ``save_now`` after every ``report_every``
-        epochs, at the end, and when ``is_urgent`` is true. Raises Diverged, or TrainingError if
-        the metric cannot be measured.
+        Numeric labels are standardized first. ``save_now`` is called every ``report_every`` epochs,
+        after the last epoch and whenever ``is_urgent`` returns True. Raises Diverged if the network
+        diverges, or TrainingError if the validation metric is undefined.
         """
-        job, run, last = self.job, _TrainingState(self.job.metric, network, optimizer), start
+        job, state, checkpoint = (
+            self.job,
+            _TrainingState(self.job.metric, network, optimizer),
+            start,
+        )
         label, group = self._label(network, train.rows.label), None
         if train.rows.group is not None:
             group = torch.from_numpy(np.unique(train.rows.group, return_inverse=True)[1])
-        run.restore(start)
+        state.restore(start)
         # A GPU gets its rows batch by batch, and preprocesses them at negligible cost.
         precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
         inputs = network.ahead(train.inputs) if precompute else train.inputs
         tensors = _TrainingTensors(inputs, label, group)
-        while not run.is_over(job):
-            # An epoch draws the same random numbers after a restart.
-            torch.manual_seed(job.seed * _MAX_EPOCHS + len(run.curve))
+        while not state.is_over(job):
+            # Seed each epoch separately so that resumed runs are reproducible.
+            torch.manual_seed(job.seed * _MAX_EPOCHS + len(state.curve))
             network.train()
             for batch in _batches(len(label), group, self.batch):
                 self._step(network, optimizer, tensors, batch)
-            run.add(self._validate(network.eval(), validate, len(run.curve)))
-            epochs_done = len(run.curve)
-            if epochs_done % job.report_every == 0 or run.is_over(job) or is_urgent(epochs_done):
-                last = run.checkpoint()
-                save_now(last)
-        return last
+            state.add(self._validate(network.eval(), validate, len(state.curve)))
+            epochs_done = len(state.curve)
+            if epochs_done % job.report_every == 0 or state.is_over(job) or is_urgent(epochs_done):
+                checkpoint = state.checkpoint()
+                save_now(checkpoint)
+        return checkpoint
 
     def _step(
         self,
@@ -118,7 +122,7 @@ class TrainingLoop:
     def _loss(
         self, network: Network, tensors: _TrainingTensors, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
-        """Returns the mean loss of this worker's shard of a batch, both given as row indices."""
+        """Returns the mean loss over ``shard``. ``batch`` and ``shard`` are row indices."""
         group = None if tensors.group is None else tensors.group[shard].to(self.device)
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
             raw = network.raw_of(tensors.inputs.index_select(0, shard).to(self.device))
@@ -127,7 +131,7 @@ class TrainingLoop:
         )
 
     def _label(self, network: Network, label: Floats) -> torch.Tensor:
-        """Returns the training targets. Numeric labels are scaled, setting ``network.target``."""
+        """Returns the targets. Standardizes numeric labels and sets ``network.target``."""
         unscaled = torch.from_numpy(label.astype(np.float32))
         if network.is_probability or self.job.answer.kind == "ranking":
             return unscaled
@@ -142,9 +146,9 @@ class TrainingLoop:
         """Computes the validation metric on rank 0 and broadcasts it to all workers."""
         value = self._metric(network, examples) if _rank_and_size()[0] == 0 else 0.0
         if _rank_and_size()[1] > 1:
-            shared = torch.tensor([value], dtype=torch.float64, device=self.device)
-            distributed.broadcast(shared, 0)
-            value = shared.item()
+            buffer = torch.tensor([value], dtype=torch.float64, device=self.device)
+            distributed.broadcast(buffer, 0)
+            value = buffer.item()
         if np.isinf(value):
             message = f"{self.job.name}: the network diverged in epoch {epoch + 1}"
             raise Diverged(message, "Lower learning_rate.")
@@ -161,7 +165,7 @@ class TrainingLoop:
             yield part.to(self.device)
 
     def _metric(self, network: Network, examples: Examples) -> float:
-        """Returns the metric: infinity if the network has diverged, or NaN if undefined."""
+        """Computes the validation metric. Returns infinity on divergence and NaN if undefined."""
         score = np.concatenate([scores_of(network, part) for part in self._parts(examples)])
         if not np.isfinite(score).all():
             return np.inf
@@ -190,10 +194,10 @@ class TwoTowerLoop(TrainingLoop):
     ) -> torch.Tensor:
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
             query, item = network.vectors(tensors.inputs[batch].to(self.device))
-        chosen, popularity = tensors.label[batch].to(self.device).T
-        score = network.log_scale.exp() * query.float() @ item.float().T - popularity.float()
-        others = torch.eye(len(batch), device=self.device) == 0
-        score = score.masked_fill((chosen[:, None] == chosen) & others, -torch.inf)
+        item_ids, log_frequency = tensors.label[batch].to(self.device).T
+        score = network.log_scale.exp() * query.float() @ item.float().T - log_frequency.float()
+        off_diagonal = torch.eye(len(batch), device=self.device) == 0
+        score = score.masked_fill((item_ids[:, None] == item_ids) & off_diagonal, -torch.inf)
         rows = torch.isin(batch, shard).to(self.device).nonzero().squeeze(1)
         return functional.cross_entropy(score[rows], rows)
 
@@ -215,7 +219,7 @@ class TwoTowerLoop(TrainingLoop):
 
 @dataclass(slots=True, eq=False)
 class _TrainingState:
-    """Training state: the best epoch's tensors and every epoch's metric."""
+    """Tracks the validation curve and the weights of the best epoch."""
 
     metric: str
     network: Network
@@ -307,7 +311,7 @@ def _weight(shard: torch.Tensor, batch: torch.Tensor, group: torch.Tensor | None
 
 
 def _sum_gradients(network: Network) -> None:
-    """Adds up the gradients of all workers."""
+    """Sums gradients across workers with an all-reduce."""
     if _rank_and_size()[1] == 1:
         return
     for parameter in network.parameters():
@@ -349,8 +353,8 @@ def _listwise(raw: torch.Tensor, label: torch.Tensor, group: torch.Tensor | None
     """
     _, index = torch.unique(group, return_inverse=True)
     zeros = raw.new_zeros(int(index.max()) + 1)
-    highest = zeros.scatter_reduce(0, index, raw.detach(), "amax", include_self=False)
-    centered = raw - highest[index]
+    group_max = zeros.scatter_reduce(0, index, raw.detach(), "amax", include_self=False)
+    centered = raw - group_max[index]
     total = zeros.scatter_add(0, index, centered.exp())
     gain = torch.exp2(label) - 1
     gains = zeros.scatter_add(0, index, gain)

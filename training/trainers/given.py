@@ -55,7 +55,7 @@ from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
 _MAX_ROUNDING_FRACTION = 0.001
-"""The tolerated fraction of rows that float32 rounding moves across a split by chance."""
+"""The maximum fraction of rows that float32 rounding may move across a split threshold."""
 _COMPARED_ROWS = 200
 _MISSING_TEXTS = ("nan", "None", "<NA>")
 """The category names that skl2onnx uses for missing strings."""
@@ -87,7 +87,7 @@ class _ModelFileInfo:
 
 
 def family_rows(dataset: Dataset) -> FamilyRows:
-    """The rows of all splits."""
+    """Concatenates the rows of all dataset splits."""
     return FamilyRows(dataset.plan, pa.concat_tables(s.table for s in dataset.splits().values()))
 
 
@@ -108,7 +108,7 @@ def file_model(
     kind, answer, rows = KINDS[file.suffix.lower()], dataset.answer, family_rows(dataset)
     info = _READERS[kind](file, dataset, rows)
     columns = info.columns
-    order = "" if options.logged.columns else _order_remark(file, dataset)
+    order_remark = "" if options.logged.columns else _order_remark(file, dataset)
     outputs: Sequence[str] = ()
     if kind == "onnx":
         from tondo.training.package.onnx_models import served_classes, served_outputs
@@ -121,7 +121,7 @@ def file_model(
         match = _reject_reordering(match, answer)
     prepare = compile_table(dataset.plan, columns)
     strategy = options.fill or (MEDIAN if kind == "onnx" else "")
-    expected = ImportSpec(
+    spec = ImportSpec(
         columns=len(input_names(columns)),
         answer=answer,
         fill=_fill_values(strategy, prepare(dataset.train.table), info) if strategy else None,
@@ -133,14 +133,14 @@ def file_model(
         rounds=options.logged.rounds,
         outputs=outputs,
     )
-    model = load(file, expected)
+    model = load(file, spec)
     matrix, labels = prepare(dataset.validate.table), dataset.validate.label
     scores = _scores(model, answer, matrix)
     _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
     if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
         hint = "To serve one minus this output, pass --positive-class 0; otherwise pass 1."
         check_positive_output(outputs[0], options.outputs, scores, labels, hint)
-    remarks = [order, *info.remarks, confirm_match(match, answer, scores, labels)]
+    remarks = [order_remark, *info.remarks, confirm_match(match, answer, scores, labels)]
     if kind in ("lightgbm", "xgboost"):
         remarks += [
             unknown_categories_remark(c, c.categories, rows) for c in columns if c.categories
@@ -151,7 +151,7 @@ def file_model(
         remarks.append(outputs_remark(outputs, answer))
     if not info.levels:
         remarks.append(levels_remark(options.logged.outputs or outputs, answer))
-    if info.best_round is not None and expected.rounds is None:
+    if info.best_round is not None and spec.rounds is None:
         remarks.append(
             f"the model stopped early and predicts with the rounds up to {info.best_round}; "
             "to use all rounds, as Booster.predict does, save it with joblib"
@@ -159,18 +159,16 @@ def file_model(
     if kind == "onnx":
         from tondo.training.package.onnx_models import fill_of
 
-        fill = fill_of(model.content) or [np.nan] * expected.columns
-        needed = np.array(input_names(columns))[~np.isnan(fill)].tolist()
-        remarks.append(median_remark("it", needed) if expected.fills_as_needed else "")
-        remarks.append(
-            _check_onnx_precision(file, dataset, columns, replace(expected, fill=(*fill,)))
-        )
+        fill = fill_of(model.content) or [np.nan] * spec.columns
+        imputed_names = np.array(input_names(columns))[~np.isnan(fill)].tolist()
+        remarks.append(median_remark("it", imputed_names) if spec.fills_as_needed else "")
+        remarks.append(_check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill,))))
     remark = "; ".join(filter(None, remarks))
     return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
 
 
 def _order_remark(file: Path, dataset: Dataset) -> str:
-    """The ``position_remark`` of a file; "" if its inputs were matched by name."""
+    """Returns a warning if the model's inputs are matched by position, otherwise ""."""
     names, tensor, columns = read_input_names(file), "", dataset.columns
     if not names and KINDS[file.suffix.lower()] == "onnx":
         from tondo.training.package.onnx_inputs import only_input
@@ -193,7 +191,7 @@ def _reject_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch |
     if match and match.indexes != (tuple(range(len(answer.names))) or (1,)):
         raise BadInput(
             "the classes of a PyTorch file cannot be reordered",
-            "Export the network as ONNX, and import that with the same options.",
+            "Export the network as ONNX, and import the ONNX file with the same options.",
         )
     return match
 
@@ -217,7 +215,7 @@ def _check_independence(model: ExternalModel, answer: Answer, rows: Matrix) -> N
         except BadInput as error:
             raise BadInput(
                 error.what,
-                "Export it in evaluation mode, with constants instead of batch statistics, "
+                "Export the model in evaluation mode, with constants instead of batch statistics, "
                 "and without dynamic quantization.",
             ) from None
 
@@ -230,7 +228,7 @@ def _column_per_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
 def _convert_columns(
     columns: Sequence[MatrixColumn], categories: dict[int, list[Any]], rows: FamilyRows
 ) -> tuple[MatrixColumn, ...]:
-    """The columns as numbers, except for the inputs that have categories."""
+    """Casts the inputs listed in ``categories`` to categories and all others to numbers."""
     inputs = _column_per_input(columns)
     by_name = {inputs[index].name: values for index, values in categories.items()}
     return tuple(
@@ -252,9 +250,9 @@ def _check_count(count: int, columns: Sequence[MatrixColumn]) -> None:
 
 
 def check_levels(levels: Sequence[float], answer: Answer) -> None:
-    """Raises BadInput if a model was fitted for other quantile levels than the family has."""
-    family = [float(name) for name in answer.names] if answer.kind == "quantiles" else []
-    if levels and family and np.round(sorted(levels), 6).tolist() != sorted(family):
+    """Raises BadInput if the model's quantile levels differ from the family's."""
+    family_levels = [float(name) for name in answer.names] if answer.kind == "quantiles" else []
+    if levels and family_levels and np.round(sorted(levels), 6).tolist() != sorted(family_levels):
         raise BadInput(
             f"the model predicts the quantiles {join_names(f'{level:g}' for level in levels)}, but "
             f"the family has {join_names(answer.names)}",
@@ -284,18 +282,20 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFile
     check_levels(levels, dataset.answer)
     categories = lightgbm_files.stored_categories(text, _column_per_input(dataset.columns), rows)
     columns = _convert_columns(dataset.columns, categories, rows)
-    inputs, is_moved = _column_per_input(columns), np.zeros(len(rows.table), bool)
-    matrix, moved = _exact_matrix(columns, rows), []
+    inputs, is_affected = _column_per_input(columns), np.zeros(len(rows.table), bool)
+    matrix, affected_names = _exact_matrix(columns, rows), []
     for index, thresholds in lightgbm_files.split_thresholds(text).items():
         values = matrix[:, index]
-        is_wrong = _crosses(values, thresholds)
-        is_whole = rows.dtype(inputs[index]) == "int"
-        if is_whole and _crosses(np.floor(thresholds) + 1, thresholds).any():
+        crosses_split = _crosses(values, thresholds)
+        is_integer = rows.dtype(inputs[index]) == "int"
+        if is_integer and _crosses(np.floor(thresholds) + 1, thresholds).any():
             raise _precision_error([inputs[index].name])
-        if is_wrong.any():
-            is_moved |= is_wrong
-            moved.append(inputs[index].name)
-    return _ModelFileInfo(columns, remarks=[_rounding_remark(is_moved, moved)], levels=levels)
+        if crosses_split.any():
+            is_affected |= crosses_split
+            affected_names.append(inputs[index].name)
+    return _ModelFileInfo(
+        columns, remarks=[_rounding_remark(is_affected, affected_names)], levels=levels
+    )
 
 
 def _crosses(values: Floats, thresholds: Floats) -> Any:
@@ -322,9 +322,8 @@ def _rounding_remark(differs: Any, names: Sequence[str]) -> str:
 
 def _precision_error(names: Sequence[str]) -> BadInput:
     return BadInput(
-        f"the model needs more digits of {join_names(names)} than float32 has, in which "
-        "model files "
-        "are served",
+        f"the model needs more than float32 precision for {join_names(names)}, but model files "
+        "are served with float32 inputs",
         "Save the fitted model with joblib and import that file, which is served with float64.",
     )
 
@@ -332,12 +331,12 @@ def _precision_error(names: Sequence[str]) -> BadInput:
 def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
     from tondo.training.package.onnx_inputs import UNSEEN, fills_empty_texts, input_columns
 
-    content, family = file.read_bytes(), _column_per_input(dataset.columns)
-    inputs = input_columns(content, len(family))
+    content, family_columns = file.read_bytes(), _column_per_input(dataset.columns)
+    inputs = input_columns(content, len(family_columns))
     _check_count(len(inputs), dataset.columns)
     integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_whole]
     columns, missing, remarks = {}, {}, []
-    for spec, column in zip(inputs, family, strict=True):
+    for spec, column in zip(inputs, family_columns, strict=True):
         if spec.is_float32:
             columns[column.name] = as_numbers(column, rows)
             continue
@@ -375,16 +374,16 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo
 
 
 def _check_onnx_precision(
-    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], expected: ImportSpec
+    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], spec: ImportSpec
 ) -> str:
     """Compares an ONNX model's scores on exact and float32 inputs, and returns a remark."""
     from tondo.training.package.onnx_inputs import input_columns, with_one_input
     from tondo.training.package.onnx_models import with_scores_last
 
     content = file.read_bytes()
-    inputs = input_columns(content, expected.columns)
+    inputs = input_columns(content, spec.columns)
     exact = _exact_matrix(columns, family_rows(dataset))
-    exact = np.where(np.isnan(exact), np.array(expected.fill, np.float32), exact)
+    exact = np.where(np.isnan(exact), np.array(spec.fill, np.float32), exact)
     with np.errstate(over="ignore"):
         rounded = exact.astype(np.float32).astype(np.float64)
     is_changed = ((rounded != exact) & ~np.isnan(exact)).any(axis=0)
@@ -392,21 +391,21 @@ def _check_onnx_precision(
     names = [each.name for each in inputs if each.name in names and not each.is_float32]
     if not names:
         return ""
-    joined = with_one_input(content, expected.columns, expected.missing_texts, is_exact=True)
-    model = ExternalModel("onnx", with_scores_last(joined, dataset.answer, expected.outputs))
+    joined = with_one_input(content, spec.columns, spec.missing_texts, is_exact=True)
+    model = ExternalModel("onnx", with_scores_last(joined, dataset.answer, spec.outputs))
     baseline, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
     differs = np.abs(baseline - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(baseline))
     return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
 
 
 def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
-    texts = [column.name for column in dataset.columns if column.categories is not None]
+    categorical_names = [column.name for column in dataset.columns if column.categories is not None]
     remark = (
-        f"the file does not name the categories of {join_names(texts)}, so they are "
-        "numbered by their "
-        "frequency in the family's training rows; it must have been trained on the same rows"
+        f"the file does not name the categories of {join_names(categorical_names)}, so they are "
+        "numbered by their frequency in the family's training rows; the model must have been "
+        "trained on the same rows"
     )
-    return _ModelFileInfo(dataset.columns, [remark] if texts else [])
+    return _ModelFileInfo(dataset.columns, [remark] if categorical_names else [])
 
 
 _READERS = {
@@ -424,7 +423,7 @@ def _check_fill(value: float, column: MatrixColumn) -> None:
         column.conversion.check(column.name, [value])
     except BadInput:
         raise BadInput(
-            f"--fill {value:g} does not fit {column.name}, which the model reads as "
+            f"--fill {value:g} is not valid for {column.name}, which the model reads as "
             f"{column.conversion.dtype}",
             "Pass --fill median or --fill 0.",
         ) from None
@@ -439,7 +438,7 @@ def _fill_values(fill: str, rows: Matrix, info: _ModelFileInfo) -> tuple[float, 
         try:
             values = np.asarray_chkfinite([float(fill)] * rows.shape[1]).tolist()
         except ValueError:
-            message = f"--fill={fill} is neither a number nor median"
+            message = f"--fill={fill} must be a number or median"
             raise BadInput(message, "Pass --fill median or --fill 0.") from None
         for column in info.columns:
             _check_fill(float(fill), column)

@@ -1,8 +1,9 @@
-"""Gradient boosting with LightGBM: deterministic, and the same model after any interruption.
+"""Deterministic, resumable gradient boosting with LightGBM.
 
-As with XGBoost, the state of random samplers cannot be saved. If rows or columns are sampled, every
-``report_every`` rounds begin from the saved bytes of the previous ones, so that a resumed run takes
-the same steps as an uninterrupted one. An urgent checkpoint then waits for the end of the block.
+LightGBM cannot save its random state. With row or column sampling, training therefore runs in
+blocks of ``report_every`` rounds, each starting from the previous block's serialized model. This
+makes a resumed run identical to an uninterrupted one, but delays urgent checkpoints until the end
+of the block.
 """
 
 from __future__ import annotations
@@ -109,21 +110,24 @@ class LightGBMTrainer(ResumableTrainer):
         )
 
 
-def _train_block(rows: LoadedRows, job: TrainingJob, steps: _RoundCallback) -> Checkpoint:
-    """Trains a block of rounds (all remaining ones without sampling); returns the checkpoint."""
-    start = steps.last
-    left, block = job.rounds - start.rounds, job.report_every - start.rounds % job.report_every
+def _train_block(rows: LoadedRows, job: TrainingJob, callback: _RoundCallback) -> Checkpoint:
+    """Trains one block of rounds and returns its checkpoint.
+
+    Without sampling, the block covers all remaining rounds.
+    """
+    start = callback.last
+    remaining, block = job.rounds - start.rounds, job.report_every - start.rounds % job.report_every
     lightgbm.train(
         _parameters(job, start.rounds),
         rows.train,
-        num_boost_round=min(left, block) if _uses_sampling(job) else left,
+        num_boost_round=min(remaining, block) if _uses_sampling(job) else remaining,
         valid_sets=[rows.validate],
         valid_names=["validate"],
         feval=_metric_function(job),
         init_model=lightgbm.Booster(model_str=start.model.decode()) if start.model else None,
-        callbacks=[steps],
+        callbacks=[callback],
     )
-    return steps.last
+    return callback.last
 
 
 class _RoundCallback:
@@ -158,17 +162,17 @@ def _uses_sampling(job: TrainingJob) -> bool:
 
     Distributed runs never use blocks, because their workers can connect only once.
     """
-    is_alone = "machines" not in job.parameters
-    return is_alone and not _must_restart(job) and not job.parameters.keys() <= _UNSAMPLED
+    is_single_worker = "machines" not in job.parameters
+    return is_single_worker and not _must_restart(job) and not job.parameters.keys() <= _UNSAMPLED
 
 
 def _must_restart(job: TrainingJob) -> bool:
-    """Whether the trees depend on each other, so that an interrupted run must start over."""
+    """Whether the boosting type (DART or random forest) cannot resume from a checkpoint."""
     return any(job.parameters.get(name) in _OTHER_BOOSTING for name in _BOOSTING)
 
 
 def _without_parameters(model: str) -> bytes:
-    """The file without the parameters of the last block, which no prediction needs."""
+    """Strips the training parameters, which inference does not need, from a model file."""
     trees, _, rest = model.partition("\nparameters:\n")
     return (trees + rest.partition("end of parameters\n")[2]).encode()
 
@@ -285,7 +289,7 @@ class _WarningCollector:
         self.unknown: dict[str, None] = {}
 
     def info(self, message: str) -> None:
-        """Collects warnings about unknown parameters, each once, and ignores all else."""
+        """Records the parameter name if the message is an unknown-parameter warning."""
         if _UNKNOWN in message:
             self.unknown[message.partition(_UNKNOWN)[2].strip()] = None
 

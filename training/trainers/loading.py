@@ -1,6 +1,6 @@
 """Loads training data into memory, or spills it to disk if it is too large.
 
-Spilled rows are memory-mapped from an unnamed file, which disappears however the process exits.
+Spilled rows are memory-mapped from an anonymous file, which is freed even if the process crashes.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ def collect_rows(job: TrainingJob, parts: Iterable[TrainingRows]) -> TrainingRow
     """Concatenates parts, spilling to disk if they exceed the job's memory budget."""
     max_bytes, size = (job.memory or _memory_limit()) // _MEMORY_DIVISOR, 0
     buffered: list[TrainingRows] = []
-    rest = iter(parts)
-    for part in rest:
+    remaining = iter(parts)
+    for part in remaining:
         buffered.append(part)
         size += part.matrix.nbytes
         if size > max_bytes:
-            return _spill_to_disk(chain(buffered, rest))
+            return _spill_to_disk(chain(buffered, remaining))
     return concat_rows(buffered)
 
 
@@ -74,8 +74,8 @@ def mask_categories(
     for rows in parts:
         if columns.size:
             matrix = rows.matrix.copy()
-            is_hidden = random.random((len(matrix), columns.size)) < CATEGORY_DROPOUT
-            matrix[:, columns] = np.where(is_hidden, np.nan, matrix[:, columns])
+            is_masked = random.random((len(matrix), columns.size)) < CATEGORY_DROPOUT
+            matrix[:, columns] = np.where(is_masked, np.nan, matrix[:, columns])
             rows = replace(rows, matrix=matrix)
         yield rows
 
@@ -99,7 +99,7 @@ def _spill_to_disk(parts: Iterable[TrainingRows]) -> TrainingRows:
 
 
 def _memory_limit() -> int:
-    """The memory of this machine, or of its container."""
+    """Returns the machine's memory in bytes, capped by the container's cgroup limit."""
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     limit = _CGROUP_LIMIT.read_text().strip() if _CGROUP_LIMIT.exists() else ""
     return min(total, int(limit)) if limit.isdecimal() else total

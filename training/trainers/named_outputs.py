@@ -75,7 +75,7 @@ def with_named_columns(
         indexes = _output_indexes(names, answer, options, import_options)
         is_chosen = options.chosen or (import_options and import_options.positive)
         if answer.kind == "probability" and len(names) == 1 and scores is not None:
-            hint = "Return the probability of the class for which the label is true."
+            hint = "Return the probability of the positive class."
             if not is_chosen:
                 check_positive_output(names[0], options, scores, labels, hint)
     except BadInput:
@@ -121,8 +121,10 @@ def _sample_result(
             try:
                 scores = runtime.predict(prepare(validate.table.take(rows)))
             except CodeFailed as error:  # if other columns do not help, packaging reports it
-                has_answered = BAD_RESULT_PREFIX in str(error) or "answers with texts" in str(error)
-                if lacks_signature and not has_answered:
+                returned_result = BAD_RESULT_PREFIX in str(error) or "answers with texts" in str(
+                    error
+                )
+                if lacks_signature and not returned_result:
                     raise missing_signature((c.name for c in fitted.columns), error) from None
             return runtime.result_names(), scores, validate.label[rows]
 
@@ -148,20 +150,19 @@ def _output_indexes(
         return indexes
     if len(names) == len(answer.names):
         matches = [find_column(part, names) for part in answer.names]
-        in_place = sum(match == index for index, match in enumerate(matches))
-        if answer.kind == "quantiles" or in_place == len(names) - 1:
+        aligned_count = sum(match == index for index, match in enumerate(matches))
+        if answer.kind == "quantiles" or aligned_count == len(names) - 1:
             return range(len(names))
     if import_options is not None:
         raise unmatched_outputs(names, answer)
     if answer.is_single:
         raise BadInput(
             f"predict returned the columns {join_names(names)}, and the family's label "
-            "does not say "
-            "which one to serve",
+            "does not determine which one to serve",
             "Return only the column that the family predicts.",
         )
     raise BadInput(
-        f"predict returned the columns {join_names(names)}, but the answer has "
+        f"predict returned the columns {join_names(names)}, but the family expects "
         f"{join_names(answer.names)}",
         "Rename the columns to match, or return an array in this order.",
     )
@@ -195,9 +196,9 @@ def with_targets_in_order(fitted: FittedModel, indexes: Sequence[int]) -> Fitted
         model = with_metadata(fitted.model, outputs=[str(index) for index in indexes])
     else:
         raise BadInput(
-            f"the model's signature orders its targets differently from the family, and those of "
-            f"a {fitted.framework} model cannot be reordered",
-            "List the targets of the label in model.py in the order of the signature.",
+            f"the model's signature orders its targets differently from the family, and the "
+            f"outputs of a {fitted.framework} model cannot be reordered",
+            "Reorder the label's targets in model.py to match the signature.",
         )
     expected = None if fitted.expected is None else fitted.expected[:, list(indexes)]
     return replace(fitted, model=model, expected=expected)

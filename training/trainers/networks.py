@@ -57,7 +57,7 @@ class NetworkTrainer(ResumableTrainer):
 
     @abstractmethod
     def architecture(self, job: TrainingJob, columns: int) -> Architecture:
-        """The module class of the network, and its arguments."""
+        """Returns the network's module class and constructor arguments."""
 
     @abstractmethod
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
@@ -151,7 +151,7 @@ def quantize_network(fitted: FittedModel) -> FittedModel:
         )
     inner = {"module": original.module, "arguments": dict(original.arguments)}
     wrapper = Architecture("int8", {"columns": original.arguments["columns"], **inner})
-    tensors = {f"network.{name}": part for name, part in module.state_dict().items()}
+    tensors = {f"network.{name}": tensor for name, tensor in module.state_dict().items()}
     return replace(fitted, model=save(tensors, wrapper.metadata()), expected=None)
 
 
@@ -168,7 +168,7 @@ def outputs_of(answer: Answer) -> dict[str, Any]:
 
 @contextmanager
 def _threads_and_seed(job: TrainingJob) -> Iterator[None]:
-    """Sets the job's threads and random seed, and restores those of the process afterwards.
+    """Temporarily applies the job's thread count and random seed to PyTorch.
 
     Raises TrainingError if the block runs out of memory.
     """
@@ -179,7 +179,7 @@ def _threads_and_seed(job: TrainingJob) -> Iterator[None]:
             torch.manual_seed(job.seed)
             yield
     except RuntimeError as error:
-        # On a CPU, PyTorch has no class for this error.
+        # PyTorch reports a CPU allocation failure as a plain RuntimeError.
         if not isinstance(error, torch.OutOfMemoryError) and "allocate memory" not in str(error):
             raise
         message = f"{job.name}: not enough memory for the network"

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
 _MAX_CODE_BYTES = 20_000_000
-_CLASS_HINT = """Write a class with predict(self, rows), and load(self, folder) if it has files."""
+_CLASS_HINT = """Define predict(self, rows) on the class, and load(self, folder) to read files."""
 
 
 def custom_model(
@@ -110,7 +110,7 @@ def pack_code(
 
 
 def _code_in(class_dir: Path, project: Path) -> list[Path]:
-    """The Python files next to the class, and those of its project that belong to no model."""
+    """Returns the Python files in the class's folder and the project's shared modules."""
     paths = [
         class_dir,
         *(p for p in project.iterdir() if p.name != "models" and p.name[0] not in "._"),

@@ -25,7 +25,7 @@ def own_folder() -> Path:
         for leftover in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
             _remove_unused(leftover)
         _folder.append(Path(tempfile.mkdtemp(prefix=_PREFIX)))
-        # Held until the process ends, however that happens.
+        # The OS releases this lock when the process exits, even after a crash.
         fcntl.flock(os.open(_folder[0], os.O_RDONLY), fcntl.LOCK_SH)
     return _folder[0]
 

@@ -80,7 +80,7 @@ class Trainer(Protocol):
     """Runs training jobs, in this process or on a cluster."""
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        """Trains a model. Raises TrainingError with the reason if that fails."""
+        """Trains a model and sends progress to ``report``. Raises TrainingError on failure."""
         ...
 
 

@@ -40,7 +40,7 @@ class Checkpoint:
     curve: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
 
     def numbers(self) -> dict[str, float]:
-        """The newest validation metrics."""
+        """Returns the validation metrics of the latest round."""
         return {name: values[-1] for name, values in self.curve.items()}
 
 
@@ -71,7 +71,7 @@ def read_checkpoint(folder: Path) -> Checkpoint:
 
 
 class LoadedRows(NamedTuple):
-    """Training and validation rows as the library reads them, and whether they are on the disk."""
+    """Training and validation data in the library's format. ``from_disk`` is set if it spilled."""
 
     train: Any
     validate: Any
@@ -79,7 +79,7 @@ class LoadedRows(NamedTuple):
 
 
 class ResumableTrainer(Trainer, ABC):
-    """Trains in this process. The same job gives the same bytes, interrupted or not."""
+    """An in-process trainer that produces a byte-identical model when resumed."""
 
     @abstractmethod
     def load_rows(
@@ -106,13 +106,13 @@ class ResumableTrainer(Trainer, ABC):
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
-        """The model of the best round. Raises TrainingError if there is none."""
+        """Builds the model from the best round. Raises TrainingError if none was trained."""
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         rows = self.load_rows(job)
-        last = self.train(rows, job, Checkpoint(), progress_callback(job, report))
-        fitted = self.finish(job, last, time.perf_counter() - started)
+        checkpoint = self.train(rows, job, Checkpoint(), progress_callback(job, report))
+        fitted = self.finish(job, checkpoint, time.perf_counter() - start_time)
         return replace(fitted, from_disk=rows.from_disk)
 
 
@@ -122,7 +122,7 @@ def progress_callback(job: TrainingJob, report: Report) -> Callable[[Checkpoint]
 
 
 def best_round(values: Sequence[float], metric: str) -> int:
-    """The first round with the best value."""
+    """Returns the index of the round with the best metric value. Ties go to the earliest."""
     return int(np.argmax(values) if metric in _RISING else np.argmin(values))
 
 

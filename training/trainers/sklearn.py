@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 _MEMORY, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
 _MAX_CATEGORIES = 10_000
 _SINGLE_ROWS = 4
-_HINT = "If inputs have missing values, replace them first: make_pipeline(SimpleImputer(), …)."
+_HINT = "If inputs have missing values, impute them first: make_pipeline(SimpleImputer(), …)."
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -98,7 +98,7 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
             f"fit_sklearn: {estimator!r} is not an estimator",
             "Pass an instance, such as LogisticRegression().",
         )
-    started, train, name = time.perf_counter(), dataset.train, type(estimator).__name__
+    start_time, train, name = time.perf_counter(), dataset.train, type(estimator).__name__
     is_named, answer = _has_names(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")
     rows = dataset.frame("train") if is_named else train.matrix
@@ -114,11 +114,11 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
         estimator, dataset, EstimatorUsage(is_named, classes, readers_of(estimator, names))
     )
     remark = "; ".join(filter(None, (fitted.remark, _fitted_levels_remark(estimator, answer))))
-    return replace(fitted, seconds=time.perf_counter() - started, remark=remark)
+    return replace(fitted, seconds=time.perf_counter() - start_time, remark=remark)
 
 
 def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
-    """Warns unless an estimator is known to have the family's quantile levels."""
+    """Returns a warning if the estimator's quantile levels are unknown or mismatched."""
     levels = quantile_levels(estimator) if answer.kind == "quantiles" else []
     try:
         check_levels(levels, answer)
@@ -130,9 +130,10 @@ def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
 def check_probabilities(estimator: Any) -> None:
     """Raises BadInput if an estimator cannot return probabilities."""
     if not hasattr(estimator, "predict_proba"):
-        last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
+        final_step = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
         raise BadInput(
-            f"the family predicts probabilities, but {type(last).__name__} has no predict_proba",
+            f"the family predicts probabilities, but {type(final_step).__name__} has no "
+            "predict_proba",
             "Wrap a classifier in CalibratedClassifierCV. For a regressor, set answer='value' in "
             "model.py.",
         )
@@ -158,29 +159,31 @@ def convert_estimator(
     if medians := required_medians(dataset, reference, encoder_categories(usage.readers)):
         dataset = impute_missing(dataset, medians)
     expected = _predict_split(reference, dataset, "validate")
-    columns, why = _probe_columns(dataset, usage, medians), ""
+    columns, failure_reason = _probe_columns(dataset, usage, medians), ""
     as_onnx: Callable[[], FittedModel] = partial(_as_onnx, estimator, dataset, usage, columns)
     for convert in (native, as_onnx) if native else (as_onnx,):
         try:
             fitted = convert()
             check_equal(fitted, reference, dataset, expected, columns)
-            # Last, because the reason is part of the package, whose digest must not change.
-            texts = {column.name for column in fitted.columns if column.categories is not None}
-            if opaque := why_opaque(estimator, text_steps(estimator, texts)):
-                raise NotConvertible(opaque)
+            # Check this last: the first failure reason is stored and affects the package digest.
+            categorical_names = {
+                column.name for column in fitted.columns if column.categories is not None
+            }
+            if blocker := why_opaque(estimator, text_steps(estimator, categorical_names)):
+                raise NotConvertible(blocker)
         except (BadInput, DamagedData) as error:
-            why = why or error.what
+            failure_reason = failure_reason or error.what
         except MemoryError:
             raise
-        except Exception as error:  # converters can raise anything, and conversion is optional
-            why = why or f"it cannot be converted: {reason(error)}"
+        except Exception as error:  # converters can raise anything; conversion is optional
+            failure_reason = failure_reason or f"it cannot be converted: {reason(error)}"
         else:
             break
     else:
-        for part in ("train", "test"):
-            _predict_split(reference, dataset, part)
+        for split in ("train", "test"):
+            _predict_split(reference, dataset, split)
         _check_single_rows(reference, dataset, expected)
-        fitted = _pack_pickle(reference, dataset, why)
+        fitted = _pack_pickle(reference, dataset, failure_reason)
     remarks = (
         fitted.remark,
         median_remark(type(estimator).__name__, medians),
@@ -195,10 +198,10 @@ def convert_estimator(
 
 
 def _encoder_remark(readers: Sequence[InputStep]) -> str:
-    """Names the columns in which a new category is an error; "" if there are none."""
+    """Returns a warning about columns whose encoder rejects unseen categories, or ""."""
     strict = [r for r in readers if getattr(r.step, "handle_unknown", "") == "error"]
     names = ", ".join(encoder_categories(strict))
-    return names and f"it fails for a new category of {names}, because of handle_unknown='error'"
+    return names and f"unseen categories of {names} raise an error (handle_unknown='error')"
 
 
 def _has_names(estimator: Any) -> bool:
@@ -231,9 +234,9 @@ def _input_spec(dataset: Dataset, usage: EstimatorUsage) -> dict[str, Any]:
     }
 
 
-def _predict_split(reference: ReferenceEstimator, dataset: Dataset, part: str) -> Floats:
+def _predict_split(reference: ReferenceEstimator, dataset: Dataset, split: str) -> Floats:
     """Predicts a split. Raises BadInput unless every row gets a valid output for the family."""
-    name, answer, rows = type(reference.estimator).__name__, dataset.answer, dataset.frame(part)
+    name, answer, rows = type(reference.estimator).__name__, dataset.answer, dataset.frame(split)
     try:
         scores = reference.answers(rows)
     except NoAnswer as error:
@@ -243,12 +246,12 @@ def _predict_split(reference: ReferenceEstimator, dataset: Dataset, part: str) -
             ENCODER_HINT
             if is_unknown
             else "Use columns= in model.py to compute the inputs as in training, or "
-            "prepare them in a custom class: see custom_model.",
+            "prepare them in a custom class (see custom_model).",
         ) from error
     if scores.shape != answer.shape(len(rows)):
         raise BadInput(
-            f"{name} returns {scores.size // len(rows)} numbers for a row, but an answer of "
-            f"{answer.kind} has {len(answer.names) or 1}",
+            f"{name} returns {scores.size // len(rows)} values per row, but the output kind "
+            f"{answer.kind} requires {len(answer.names) or 1}",
             "Set answer= in the family's model.py to match the model's output.",
         )
     if not np.isfinite(scores).all():
@@ -256,11 +259,11 @@ def _predict_split(reference: ReferenceEstimator, dataset: Dataset, part: str) -
             f"{name} returns NaN or infinity for some of the family's rows",
             "Check that the estimator handles missing values and the full range of each column.",
         )
-    if why := answer.why_invalid(scores):
+    if problem := answer.why_invalid(scores):
         raise BadInput(
-            f"{name} does not return probabilities: {why}",
-            "For a one-vs-all model, fit it with the objective multiclass. Otherwise turn its "
-            "scores into probabilities in a custom class: see custom_model.",
+            f"{name} does not return probabilities: {problem}",
+            "For a one-vs-all model, refit with the objective multiclass. Otherwise convert its "
+            "scores to probabilities in a custom class (see custom_model).",
         )
     return scores
 
@@ -268,11 +271,11 @@ def _predict_split(reference: ReferenceEstimator, dataset: Dataset, part: str) -
 def _check_single_rows(reference: ReferenceEstimator, dataset: Dataset, expected: Floats) -> None:
     """Raises BadInput if a row's prediction differs between a single request and a batch."""
     rows = dataset.frame("validate")
-    with_gaps = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
-    for row in {*range(min(_SINGLE_ROWS, len(rows))), *with_gaps.tolist()}:
+    incomplete_rows = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
+    for row in {*range(min(_SINGLE_ROWS, len(rows))), *incomplete_rows.tolist()}:
         with suppress(NoAnswer):
-            alone = reference.answers(rows.iloc[[row]].reset_index(drop=True))
-            if difference(expected[row : row + 1], alone) <= FLOAT32_TOLERANCE:
+            prediction = reference.answers(rows.iloc[[row]].reset_index(drop=True))
+            if difference(expected[row : row + 1], prediction) <= FLOAT32_TOLERANCE:
                 continue
         raise BadInput(
             f"the output of {type(reference.estimator).__name__} for a row depends on the other "
@@ -287,18 +290,21 @@ def _probe_columns(
 ) -> dict[str, ProbedColumn]:
     """Returns the special values and thresholds to probe in each column."""
     rows = FamilyRows(dataset.plan, dataset.train.table)
-    notable, thresholds = notable_values(usage.readers), split_thresholds(usage.readers)
+    values_by_name, thresholds = notable_values(usage.readers), split_thresholds(usage.readers)
     columns = {}
     for column in dataset.inputs:
         name, texts = column.name, usage.forms.get(column.name, {}).get("texts")
-        values = texts or [*notable.get(name, ()), *(column.categories or ())]
+        values = texts or [*values_by_name.get(name, ()), *(column.categories or ())]
         dtype = rows.dtype(column)
         columns[name] = ProbedColumn(dtype, values, thresholds.get(name, ()), name in imputed)
     return columns
 
 
 def _as_onnx(
-    estimator: Any, dataset: Dataset, usage: EstimatorUsage, probed: Mapping[str, ProbedColumn]
+    estimator: Any,
+    dataset: Dataset,
+    usage: EstimatorUsage,
+    probe_columns: Mapping[str, ProbedColumn],
 ) -> FittedModel:
     from tondo.training.package.onnx_models import with_classes
 
@@ -306,7 +312,7 @@ def _as_onnx(
     if usage.is_named:
         frame = dataset.frame("train")
         texts = {
-            name: _vocabulary(frame[name], probed[name].known)
+            name: _vocabulary(frame[name], probe_columns[name].known)
             for name in frame
             if frame[name].dtype.kind not in "fiub"
         }
@@ -337,7 +343,9 @@ def _vocabulary(values: Any, categories: Sequence[Any]) -> list[str]:
     return texts
 
 
-def _pack_pickle(reference: ReferenceEstimator, dataset: Dataset, why: str) -> FittedModel:
+def _pack_pickle(
+    reference: ReferenceEstimator, dataset: Dataset, fallback_reason: str
+) -> FittedModel:
     """Packages the estimator as a pickle, which only the model process loads."""
     import sklearn
 
@@ -351,13 +359,13 @@ def _pack_pickle(reference: ReferenceEstimator, dataset: Dataset, why: str) -> F
                 "Move custom classes to a separate file, and use custom_model.",
             ) from error
         (folder / served.ABOUT).write_bytes(orjson.dumps(reference.about))
-        limits = {
+        spec = {
             "class": "estimator:Estimator",
             "memory": _MEMORY,
             "paths": ["."],
             "requirements": [f"scikit-learn=={sklearn.__version__}"],
             "time_limit": _TIME_LIMIT,
-            "why": why,
+            "why": fallback_reason,
         }
         files = {name: folder / name for name in (served.FILE, served.ABOUT)}
-        return pack_code(limits, dataset, {"estimator.py": Path(served.__file__)}, files)
+        return pack_code(spec, dataset, {"estimator.py": Path(served.__file__)}, files)

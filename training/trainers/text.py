@@ -35,7 +35,7 @@ _MAX_CACHE_BYTES = 2 << 30
 
 
 class TextTrainer(NetworkTrainer):
-    """Trains transformers on texts; the columns of the matrix are their tokens.
+    """Fine-tunes a transformer on text. Each matrix row is a sequence of token IDs.
 
     Parameters are ``pretrained`` (a name on Hugging Face or a folder), ``max_tokens``,
     ``tuned_layers``, ``learning_rate``, ``batch_size`` and ``weight_decay``.
@@ -59,7 +59,7 @@ class TextTrainer(NetworkTrainer):
         return network
 
     def examples(self, network: Network, rows: TrainingRows) -> Examples:
-        """Precomputes the frozen layers' outputs, or returns tokens if those would not fit."""
+        """Precomputes the frozen layers' outputs if they fit in memory, else returns tokens."""
         tokens = torch.from_numpy(rows.matrix)
         mask = ~torch.isnan(tokens)
         length, width = 1 + int(mask[:, 1:].any(0).sum()), network.words.embedding_dim
@@ -68,9 +68,9 @@ class TextTrainer(NetworkTrainer):
         vectors = torch.full((len(tokens), length, width), torch.nan)
         network.eval()
         with torch.no_grad():
-            for part in torch.argsort(mask.sum(1)).split(_BATCH_SIZE):
-                hidden = network.read(tokens[part].to(self._device))
-                vectors[part, : hidden.shape[1]] = hidden.cpu()
+            for batch in torch.argsort(mask.sum(1)).split(_BATCH_SIZE):
+                hidden = network.read(tokens[batch].to(self._device))
+                vectors[batch, : hidden.shape[1]] = hidden.cpu()
         return Examples(vectors, rows)
 
 
@@ -116,9 +116,9 @@ def read_tensors(name: str, arguments: Mapping[str, Any]) -> Tensors:
         "norm.weight": pretrained["embeddings.LayerNorm.weight"],
         "norm.bias": pretrained["embeddings.LayerNorm.bias"],
     }
-    lower = arguments["layers"] - arguments["tuned"]
+    frozen_layers = arguments["layers"] - arguments["tuned"]
     for layer in range(arguments["layers"]):
-        prefix = f"lower.{layer}" if layer < lower else f"upper.{layer - lower}"
+        prefix = f"lower.{layer}" if layer < frozen_layers else f"upper.{layer - frozen_layers}"
         parts = _layer(pretrained, f"encoder.layer.{layer}")
         tensors |= {f"{prefix}.{part}": tensor for part, tensor in parts.items()}
     return tensors
@@ -130,14 +130,14 @@ def _config(name: str) -> Any:
 
 def _normalize_names(tensors: Tensors) -> Tensors:
     """Strips the model prefix from tensor names and updates legacy LayerNorm names."""
-    old = {"LayerNorm.gamma": "LayerNorm.weight", "LayerNorm.beta": "LayerNorm.bias"}
-    plain = {}
+    legacy_names = {"LayerNorm.gamma": "LayerNorm.weight", "LayerNorm.beta": "LayerNorm.bias"}
+    normalized = {}
     for name, tensor in tensors.items():
-        short = name.removeprefix("bert.").removeprefix("roberta.")
-        for before, now in old.items():
-            short = short.replace(before, now)
-        plain[short] = tensor
-    return plain
+        key = name.removeprefix("bert.").removeprefix("roberta.")
+        for old_name, new_name in legacy_names.items():
+            key = key.replace(old_name, new_name)
+        normalized[key] = tensor
+    return normalized
 
 
 def _layer(pretrained: Tensors, name: str) -> Tensors:
@@ -148,6 +148,6 @@ def _layer(pretrained: Tensors, name: str) -> Tensors:
             for input in ("query", "key", "value")
         ]
         layer[f"self_attn.in_proj_{part}"] = torch.cat(inputs)
-        for ours, theirs in _SUBLAYER_NAMES.items():
-            layer[f"{ours}.{part}"] = pretrained[f"{name}.{theirs}.{part}"]
+        for torch_name, pretrained_name in _SUBLAYER_NAMES.items():
+            layer[f"{torch_name}.{part}"] = pretrained[f"{name}.{pretrained_name}.{part}"]
     return layer

@@ -1,4 +1,4 @@
-"""Trains neural networks on numbers and categories with PyTorch."""
+"""Trains PyTorch networks on numeric and categorical features."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ class TorchTrainer(NetworkTrainer):
     framework = "torch"
 
     def architecture(self, job: TrainingJob, columns: int) -> Architecture:
-        settings, answer = self._settings(job), outputs_of(job.answer)
+        settings, outputs = self._settings(job), outputs_of(job.answer)
         if not job.items:
-            return Architecture("mlp", _arguments(settings, job, range(columns), answer))
-        others = [index for index in range(columns) if index not in job.items]
+            return Architecture("mlp", _arguments(settings, job, range(columns), outputs))
+        query_columns = [index for index in range(columns) if index not in job.items]
         towers = {
             side: _arguments(settings, job, indexes, {"outputs": settings["vector"]})
-            for side, indexes in zip(SIDES, (others, job.items), strict=True)
+            for side, indexes in zip(SIDES, (query_columns, job.items), strict=True)
         }
-        return Architecture("towers", {"columns": columns, "items": job.items, **towers, **answer})
+        return Architecture("towers", {"columns": columns, "items": job.items, **towers, **outputs})
 
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
         network: Network = module_class(architecture.module)(**architecture.arguments)
@@ -64,23 +64,28 @@ class TorchTrainer(NetworkTrainer):
     def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint naming the columns with extreme outliers, or ""."""
         center, spread = _scaling(job, rows.matrix)
-        largest = np.zeros(len(center))
+        max_z = np.zeros(len(center))
         for part in _parts(rows.matrix):
             distance = np.nanmax(np.abs(part - center) / spread, axis=0, initial=0.0)
-            largest = np.maximum(largest, distance)
-        names = job.columns or [f"column {index}" for index in range(len(largest))]
-        extreme = [names[index] for index in np.argsort(-largest) if largest[index] > MAX_Z_SCORE]
-        if not extreme:
+            max_z = np.maximum(max_z, distance)
+        names = job.columns or [f"column {index}" for index in range(len(max_z))]
+        outlier_columns = [
+            names[index] for index in np.argsort(-max_z) if max_z[index] > MAX_Z_SCORE
+        ]
+        if not outlier_columns:
             return ""
         return (
-            f" {', '.join(extreme[:_MAX_LISTED])} have values over {MAX_Z_SCORE:g} "
+            f" {', '.join(outlier_columns[:_MAX_LISTED])} have values over {MAX_Z_SCORE:g} "
             "standard deviations "
             "from their mean: limit them with clip(), or transform them with log()."
         )
 
 
 def _scaling(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
-    """Mean and standard deviation of each column; codes of categories are scaled to 0."""
+    """Returns each column's mean and standard deviation.
+
+    Categorical columns get an infinite standard deviation, which scales their codes to 0.
+    """
 
     def mean(values: Callable[[Floats], Floats]) -> Floats:
         present = ((part, np.isfinite(part)) for part in _parts(matrix))
@@ -113,8 +118,7 @@ def _arguments(
 ) -> dict[str, Any]:
     """Returns the arguments for an Mlp with the given input columns and outputs.
 
-    An embedding is wider the more categories there are, up to a limit. The formula is fastai's rule
-    of thumb.
+    Embedding width grows with a column's cardinality, up to a limit (fastai's rule of thumb).
     """
     sizes = [job.categories[index] if job.categories else 0 for index in indexes]
     embeddings = [

@@ -1,11 +1,12 @@
-"""Gradient boosting with XGBoost: deterministic, and the same model after any interruption.
+"""Deterministic, resumable gradient boosting with XGBoost.
 
-XGBoost cannot save the state of its random samplers. Training therefore runs in blocks of
-``report_every`` rounds. If rows or columns are sampled, every block starts from the saved bytes of
-the previous one, so that a resumed run takes the same steps as an uninterrupted one. An urgent
-checkpoint then waits for the end of the block. Without sampling, one booster runs through all
-blocks. That saves predicting all rows again with all trees at the start of each block: 5.7 s of
-15.6 s with 200,000 rows and 240 rounds in blocks of 20.
+XGBoost cannot save its random state, so training runs in blocks of ``report_every`` rounds. With
+row or column sampling, each block starts from the previous block's serialized model. This makes a
+resumed run identical to an uninterrupted one, but delays urgent checkpoints until the end of the
+block.
+
+Without sampling, one booster is reused across blocks, which avoids rescoring all rows for each
+block. That saves 5.7 s of 15.6 s for 200,000 rows and 240 rounds in blocks of 20.
 """
 
 from __future__ import annotations
@@ -92,14 +93,14 @@ class LocalTrainer(ResumableTrainer):
         return type(self), (self._start, self._keep)
 
     def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        started = time.perf_counter()
+        start_time = time.perf_counter()
         start = read_checkpoint(self._start) if self._start else Checkpoint()
         rows = self._rows(job)
-        last = self.train(rows, job, start, progress_callback(job, report))
+        checkpoint = self.train(rows, job, start, progress_callback(job, report))
         if self._keep:
             self._keep.mkdir(parents=True, exist_ok=True)
-            write_checkpoint(self._keep, last)
-        fitted = self.finish(job, last, time.perf_counter() - started)
+            write_checkpoint(self._keep, checkpoint)
+        fitted = self.finish(job, checkpoint, time.perf_counter() - start_time)
         return replace(fitted, from_disk=rows.from_disk)
 
     def _rows(self, job: TrainingJob) -> LoadedRows:
@@ -175,10 +176,10 @@ def _matrix(job: TrainingJob, rows: TrainingRows, is_training: bool = False) -> 
     if is_binned and "max_bin" in job.parameters:
         options["max_bin"] = job.parameters["max_bin"]
     if is_on_disk(rows.matrix) and is_default:
-        kind = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
-        return kind(_ChunkIterator(job, rows), **options)
-    kind = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix
-    return kind(**_arrays(job, rows), **options)
+        matrix_class = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
+        return matrix_class(_ChunkIterator(job, rows), **options)
+    matrix_class = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix
+    return matrix_class(**_arrays(job, rows), **options)
 
 
 def _arrays(job: TrainingJob, rows: TrainingRows) -> dict[str, Any]:
@@ -239,8 +240,8 @@ def _xgboost_errors(job: TrainingJob) -> Iterator[None]:
 
 def _is_over(current: Checkpoint, job: TrainingJob) -> bool:
     """Whether training is done. Early stopping applies only at the end of a full block."""
-    is_within = current.rounds % job.report_every and current.rounds < job.rounds
-    return not is_within and is_over(current, job)
+    is_mid_block = current.rounds % job.report_every and current.rounds < job.rounds
+    return not is_mid_block and is_over(current, job)
 
 
 def _train_block(
@@ -252,9 +253,9 @@ def _train_block(
 ) -> Checkpoint:
     metrics: list[dict[str, float]] = []
     end = min(start.rounds - start.rounds % job.report_every + job.report_every, job.rounds)
-    for number in range(start.rounds, end):
-        metrics.append(_train_round(booster, rows, number))
-        if is_urgent(number + 1) and not _uses_sampling(job):
+    for round_index in range(start.rounds, end):
+        metrics.append(_train_round(booster, rows, round_index))
+        if is_urgent(round_index + 1) and not _uses_sampling(job):
             break
     curve = _extend_curve(start.curve, metrics, job)
     return Checkpoint(bytes(booster.save_raw("ubj")), start.rounds + len(metrics), curve)
@@ -266,9 +267,9 @@ def _uses_sampling(job: TrainingJob) -> bool:
     return any(job.parameters.get(name, value) != value for name, value in _UNSAMPLED.items())
 
 
-def _train_round(booster: xgboost.Booster, rows: LoadedRows, number: int) -> dict[str, float]:
-    booster.update(rows.train, number)
-    line = booster.eval_set([(rows.validate, "v")], number)
+def _train_round(booster: xgboost.Booster, rows: LoadedRows, round_index: int) -> dict[str, float]:
+    booster.update(rows.train, round_index)
+    line = booster.eval_set([(rows.validate, "v")], round_index)
     pairs = (part.rsplit(":", 1) for part in line.split("\t")[1:])
     return {_OUR_NAMES.get(name[2:], name[2:]): float(value) for name, value in pairs}
 
@@ -277,7 +278,7 @@ def _extend_curve(curve: Curve, metrics: Sequence[Mapping[str, float]], job: Tra
     if job.metric not in metrics[0]:
         raise TrainingError(
             f"{job.name}: XGBoost did not measure {job.metric!r}",
-            f"Add it to eval_metric, which has {', '.join(metrics[0])}.",
+            f"Add the metric to eval_metric, which currently lists {', '.join(metrics[0])}.",
         )
     return {name: (*curve.get(name, ()), *(m[name] for m in metrics)) for name in metrics[0]}
 
@@ -330,7 +331,10 @@ def try_parameters(text: str) -> bytes:
 
 
 def _problem(parameters: Mapping[str, Any]) -> str:
-    """The first line of XGBoost's error, if any. Raises BadInput for unused parameters."""
+    """Returns the first line of XGBoost's error for these parameters, or "" if they are valid.
+
+    Raises BadInput for unused parameters.
+    """
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)
         try:
@@ -368,7 +372,7 @@ def _hint_for(unused: str) -> str:
 
 
 def _names(config: Any) -> Iterator[str]:
-    """The names of all parameters in XGBoost's configuration."""
+    """Yields all parameter names in a nested XGBoost configuration."""
     for name, value in config.items() if isinstance(config, dict) else ():
         if name.endswith("_param"):
             yield from value

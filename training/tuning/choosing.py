@@ -1,4 +1,4 @@
-"""Tunes a model's settings on a run's data, before the run trains the final model."""
+"""Runs the hyperparameter search that precedes training the final model."""
 
 from __future__ import annotations
 
@@ -87,10 +87,10 @@ def _capture_job(context: RunContext, recorder: _JobRecorder) -> TrainingJob:
 
 def _pin_data_files(job: TrainingJob, folder: Path) -> TrainingJob:
     """Moves the job's files to the search folder, or reuses an interrupted search's files."""
-    new, data = job.train.parent, folder / "data"
-    if folder not in new.parents:  # the train step manages these files
+    source_dir, data_dir = job.train.parent, folder / "data"
+    if folder not in source_dir.parents:  # the train step manages these files
         return job
-    if not data.exists():
-        new.rename(data)  # atomic
+    if not data_dir.exists():
+        source_dir.rename(data_dir)  # atomic
     shutil.rmtree(folder / "new", ignore_errors=True)
-    return replace(job, train=data / job.train.name, validate=data / job.validate.name)
+    return replace(job, train=data_dir / job.train.name, validate=data_dir / job.validate.name)

@@ -43,23 +43,25 @@ class SearchTask:
 
 
 def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -> Trial:
-    """Runs a trial and returns it with its value or failure reason.
+    """Runs a trial and returns it with its validation metric or failure reason.
 
     ``report`` receives each intermediate result and can stop the trial by raising an exception.
     """
-    job, started = job_with(task.job, trial.parameters), time.perf_counter()
-    watched, best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
-    seen: list[tuple[int, float]] = []
+    job, start_time = job_with(task.job, trial.parameters), time.perf_counter()
+    metric, best = job.metric, max if job.metric in HIGHER_IS_BETTER else min
+    history: list[tuple[int, float]] = []
 
     def snapshot(**outcome: Any) -> Trial:
-        seconds = round(time.perf_counter() - started, 3)
-        return replace(trial, seen=tuple(seen), seconds=seconds, **outcome)
+        seconds = round(time.perf_counter() - start_time, 3)
+        return replace(trial, seen=tuple(history), seconds=seconds, **outcome)
 
     def on_progress(progress: Progress) -> None:
-        if watched in progress.numbers:
-            seen.append((progress.done, best([progress.numbers[watched], *(v for _, v in seen)])))
-            score = score_text(seen[-1][1])
-            reason = f"{watched} {score} after {progress.done} rounds was too far behind"
+        if metric in progress.numbers:
+            history.append(
+                (progress.done, best([progress.numbers[metric], *(v for _, v in history)]))
+            )
+            score = score_text(history[-1][1])
+            reason = f"{metric} {score} after {progress.done} rounds was too far behind"
             report(snapshot(rounds=progress.done, reason=reason))
 
     try:
@@ -80,8 +82,8 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
 def job_with(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
     """Returns the job with overridden parameters, which may include its rounds and seed."""
     settings = {name: value for name, value in parameters.items() if name in SETTINGS}
-    others = {name: value for name, value in parameters.items() if name not in SETTINGS}
-    return replace(job, parameters={**job.parameters, **others}, **settings)
+    overrides = {name: value for name, value in parameters.items() if name not in SETTINGS}
+    return replace(job, parameters={**job.parameters, **overrides}, **settings)
 
 
 def _drop_fold(path: Path, folder: Path, fold: int) -> Path:

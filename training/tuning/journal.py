@@ -1,4 +1,4 @@
-"""A search's journal: one line per finished trial, so that results survive a crash.
+"""An append-only log of finished trials, used to resume a search after a crash.
 
 Only the driver process writes to the journal.
 """
@@ -46,7 +46,7 @@ class Journal:
             for line in lines:
                 self._replay_line(line)
         except (ValueError, KeyError, TypeError) as error:
-            raise DamagedData(f"{path} has a line that cannot be read: {error}", _HINT) from None
+            raise DamagedData(f"{path} contains an invalid line: {error}", _HINT) from None
         current = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
         if changed := [name for name in current if header.get(name) != current[name]]:
             raise Conflict(

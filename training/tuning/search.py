@@ -18,8 +18,8 @@ _FIXED = ("booster", "max_bin", "objective", "tree_method", *SETTINGS)
 class SearchPlan:
     """A search's parameter space, metric, method and budget.
 
-    ``halving`` stops hopeless trials early. ``seconds`` limits the duration of the search, and
-    ``trial_seconds`` the sum over its trials.
+    ``halving`` prunes weak trials with successive halving (ASHA). ``seconds`` limits the
+    wall-clock time, and ``trial_seconds`` limits the combined run time of all trials.
     """
 
     space: Space
@@ -32,7 +32,7 @@ class SearchPlan:
 
 
 def generation_ends(training: CanvasModel | TrainingJob) -> list[int]:
-    """The rounds after which population based training compares its members."""
+    """Returns the last round of each generation in population based training."""
     blocks = training.rounds // training.report_every
     count = min(GENERATIONS, blocks)
     ends = [training.report_every * (blocks * (index + 1) // count) for index in range(count - 1)]
@@ -40,7 +40,7 @@ def generation_ends(training: CanvasModel | TrainingJob) -> list[int]:
 
 
 def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
-    """Raises BadInput for an unusable plan, or ModuleNotFoundError if TPE lacks Optuna."""
+    """Raises BadInput for an invalid plan, or ModuleNotFoundError for TPE without Optuna."""
     hint = f"Trials are compared every {training.report_every} rounds. Lower report_every."
     generations = len(generation_ends(training))
     if plan.halving and training.rounds <= training.report_every:
@@ -57,7 +57,7 @@ def check_plan(plan: SearchPlan, training: CanvasModel | TrainingJob) -> None:
     if fixed := sorted(plan.space.keys() & {*_FIXED}):
         raise BadInput(
             f"{fixed[0]} cannot change during training, which population based training requires",
-            "Search it with --search tpe or random.",
+            "Tune this parameter with --search tpe or --search random.",
         )
     if generations < 2:
         raise BadInput(f"{training.rounds} rounds are too few for several generations", hint)

@@ -34,11 +34,11 @@ class Range:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the numbers are integers."""
+        """Whether this is an integer range."""
         return isinstance(self.low, int) and isinstance(self.high, int)
 
     def ends(self) -> tuple[Any, ...]:
-        """The extreme values."""
+        """Returns the lower and upper bounds."""
         return self.low, self.high
 
     def steps(self) -> list[Any]:
@@ -48,7 +48,7 @@ class Range:
 
     def draw(self, random: np.random.Generator) -> Any:
         """Samples a value from the range."""
-        half = 0.5 if self.is_whole else 0.0  # so that the ends are as likely as the rest
+        half = 0.5 if self.is_whole else 0.0  # makes the bounds as likely as other integers
         low, high = self.low - half, self.high + half
         if self.log:
             sample = math.exp(random.uniform(math.log(low), math.log(high)))
@@ -64,7 +64,7 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """One of several values."""
+    """A categorical hyperparameter with a fixed list of candidate values."""
 
     values: tuple[Any, ...]
 
@@ -73,11 +73,11 @@ class Choice:
         return self.values
 
     def steps(self) -> list[Any]:
-        """All values in their order."""
+        """Returns the candidate values in declaration order."""
         return list(self.values)
 
     def draw(self, random: np.random.Generator) -> Any:
-        """A random value."""
+        """Samples a candidate value uniformly at random."""
         return self.values[int(random.integers(len(self.values)))]
 
 
@@ -96,7 +96,7 @@ def read_space(texts: Mapping[str, Any]) -> tuple[dict[str, Option], dict[str, s
 
 
 def boundary_settings(space: Space) -> list[dict[str, Any]]:
-    """A few sets of parameters that together have every extreme value of the space."""
+    """Returns parameter sets that together cover every range bound and categorical value."""
     count = max((len(option.ends()) for option in space.values()), default=0)
     return [
         {name: option.ends()[index % len(option.ends())] for name, option in space.items()}
@@ -127,7 +127,7 @@ def _range(name: str, text: str) -> Range:
         raise BadInput(f"{name}={text} is an empty range", f"Put the lower bound first. {_HINT}")
     if match[3] and low <= 0:
         message = f"{name}={text} cannot start a log scale at {low}"
-        raise BadInput(message, "Start above 0, or remove :log.")
+        raise BadInput(message, "Use a positive lower bound, or remove :log.")
     return Range(low, high, log=bool(match[3]))
 
 

@@ -23,7 +23,7 @@ FOLDS = 5
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """A set of parameters and its value: the model's metric on the validation rows.
+    """A hyperparameter configuration and its result. ``value`` is the validation metric.
 
     Attributes:
         rounds: The number of rounds in the best model.
@@ -60,12 +60,12 @@ def summary(trials: Trials, metric: str) -> TuningSummary:
     ``noise`` is the standard error of a value. ``alike`` lists the trials that are as good as the
     best one: they differ from it by no more than twice the standard error of the difference.
     """
-    order = rank_trials(trials, metric)
-    others = [trial for trial in trials.values() if not trial.fold and trial not in order]
+    ranking = rank_trials(trials, metric)
+    incomplete = [trial for trial in trials.values() if not trial.fold and trial not in ranking]
     return {
         "metric": metric,
-        "best": order[0].number,
-        "alike": [trial.number for trial in order[1:] if _is_tied(trials, order[0], trial)],
+        "best": ranking[0].number,
+        "alike": [trial.number for trial in ranking[1:] if _is_tied(trials, ranking[0], trial)],
         "seconds": round(sum(trial.seconds for trial in trials.values()), 3),
         "trials": [
             {
@@ -78,7 +78,7 @@ def summary(trials: Trials, metric: str) -> TuningSummary:
                 "parameters": dict(trial.parameters),
                 "reason": trial.reason,
             }
-            for trial in (*order, *others)
+            for trial in (*ranking, *incomplete)
         ],
     }
 
@@ -109,7 +109,7 @@ def read_trials(folder: Path) -> TuningSummary:
 
 
 def add_to_report(report: Path) -> None:
-    """Adds the ranked trials of a run to its report."""
+    """Adds the hyperparameter search summary to a run's report file."""
     data = orjson.loads(report.read_bytes()) | {"search": read_trials(report.parent)}
     with atomic_write(report) as temporary:
         temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))

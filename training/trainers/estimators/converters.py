@@ -16,7 +16,7 @@ _BOOSTERS = (
 
 @cache
 def register_boosters() -> None:
-    """Registers the converters of the libraries that are installed."""
+    """Registers ONNX converters for XGBoost and LightGBM, if they are installed."""
     _patch_histogram_converter()
     if is_missing("onnxmltools"):
         return
@@ -62,7 +62,7 @@ def _patch_histogram_converter() -> None:
 
 
 def route_missing_values(model: Any, estimator: Any) -> None:
-    """Sends missing values down the same branches in ONNX as in a tree or a forest.
+    """Patches an ONNX tree ensemble to route missing values as scikit-learn does.
 
     skl2onnx omits the direction that scikit-learn has chosen for each node.
     """

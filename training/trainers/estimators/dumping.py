@@ -17,14 +17,14 @@ from tondo.training.trainers.estimators.opaque import find_custom_code
 
 
 def dump_estimator(estimator: Any, file: Path) -> None:
-    """Pickles an estimator, with the custom code that the model's process could not import."""
+    """Pickles an estimator, embedding any custom code that the model process cannot import."""
     import joblib
 
     names = {
         getattr(code, "__module__", None) or "builtins" for code in find_custom_code(estimator)
     }
-    local = [name for name in sorted(names) if not _is_installed(name)]
-    if not local:
+    local_modules = [name for name in sorted(names) if not _is_installed(name)]
+    if not local_modules:
         with suppress(PicklingError, AttributeError):  # a lambda, or a nested function
             joblib.dump(estimator, file)
             return
@@ -34,14 +34,14 @@ def dump_estimator(estimator: Any, file: Path) -> None:
         from joblib.externals import cloudpickle
     with ExitStack() as stack:
         # Include the project's other modules, since custom code may import helpers from them.
-        for module in _project_modules(local):
+        for module in _project_modules(local_modules):
             cloudpickle.register_pickle_by_value(module)
             stack.callback(cloudpickle.unregister_pickle_by_value, module)
         file.write_bytes(cloudpickle.dumps(estimator))
 
 
 def _is_installed(name: str) -> bool:
-    """Whether a module belongs to Python or to an installed package, or comes with the model."""
+    """Whether a module is in the standard library, installed, or bundled with the model."""
     file = getattr(sys.modules.get(name), "__file__", None)
     if file is None or name == "__main__":
         return name in sys.stdlib_module_names
@@ -50,7 +50,7 @@ def _is_installed(name: str) -> bool:
 
 
 def _project_modules(names: Sequence[str]) -> list[ModuleType]:
-    """The loaded modules of the projects that these modules are in."""
+    """Returns all imported modules that belong to the same projects as the named modules."""
     files = {name: getattr(module, "__file__", None) for name, module in [*sys.modules.items()]}
     projects = {import_folders(Path(file))[1] for name in names if (file := files.get(name))}
     return [

@@ -30,7 +30,7 @@ Form = dict[str, Any]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class InputForms:
-    """An estimator's columns, any special input types by column name, and import remarks."""
+    """An imported estimator's input columns, their type overrides and any import warnings."""
 
     columns: tuple[MatrixColumn, ...]
     by_name: Mapping[str, Form]
@@ -43,28 +43,34 @@ def forms_of(
     rows: FamilyRows,
     signature: Mapping[str, str],
 ) -> InputForms:
-    """Converts the columns of an imported estimator. Raises BadInput if one cannot be converted.
+    """Infers an imported estimator's input types. Raises BadInput for an incompatible column.
 
-    ``signature`` has MLflow's type for each column, if MLflow saved the estimator.
+    ``signature`` maps column names to MLflow types, if MLflow saved the estimator.
     """
     by_name = {column.name: column for column in columns}
-    encoded, converted, forms, remarks = encoder_categories(readers), [], {}, list[str]()
-    pandas = dict(pair for reader in readers for pair in _pandas_categories(reader, by_name, rows))
+    categories_by_name, converted, forms, remarks = encoder_categories(readers), [], {}, list[str]()
+    pandas_categories = dict(
+        pair for reader in readers for pair in _pandas_categories(reader, by_name, rows)
+    )
     form: Form | None
     for name, column in by_name.items():
         column_readers = [reader for reader in readers if name in reader.names]
-        if name in pandas:
-            column = as_categories(column, pandas[name], rows)
-            form = _categorical_form("category", column, pandas[name]) | _category_options(
-                column_readers, name
-            )
+        if name in pandas_categories:
+            column = as_categories(column, pandas_categories[name], rows)
+            form = _categorical_form(
+                "category", column, pandas_categories[name]
+            ) | _category_options(column_readers, name)
             remarks.append(unknown_categories_remark(column, form["texts"], rows))
-        elif name in encoded:
-            column, form = _convert_encoder_input(column, encoded[name], column_readers, rows)
-            if encoded[name].dtype != np.float32:  # float32 categories match only after rounding
-                categories = (form or {}).get("texts", encoded[name].tolist())
+        elif name in categories_by_name:
+            column, form = _convert_encoder_input(
+                column, categories_by_name[name], column_readers, rows
+            )
+            if (
+                categories_by_name[name].dtype != np.float32
+            ):  # float32 categories match only after rounding
+                categories = (form or {}).get("texts", categories_by_name[name].tolist())
                 remarks.append(unknown_categories_remark(column, categories, rows))
-            if len({each is None for each in encoded[name] if _is_missing(each)}) > 1:
+            if len({each is None for each in categories_by_name[name] if _is_missing(each)}) > 1:
                 remarks.append(
                     f"the model distinguishes None from NaN in {name}; missing values are passed "
                     "as NaN"
@@ -114,7 +120,7 @@ def notable_values(readers: Sequence[InputStep]) -> dict[str, list[Any]]:
 
 
 def split_thresholds(readers: Sequence[InputStep]) -> dict[str, list[float]]:
-    """For each column, the thresholds at which trees split it."""
+    """Returns the tree split thresholds, keyed by column name."""
     thresholds = defaultdict(list)
     for reader in readers:
         for index, threshold in _splits(reader):
@@ -124,7 +130,7 @@ def split_thresholds(readers: Sequence[InputStep]) -> dict[str, list[float]]:
 
 
 def quantile_levels(estimator: Any) -> list[float]:
-    """The quantile levels that an estimator was fitted for; empty if it names none."""
+    """Returns the quantile levels that an estimator predicts, or an empty list if unknown."""
     if hasattr(estimator, "steps"):
         return quantile_levels(estimator.steps[-1][1])
     for attribute in ("best_estimator_", "regressor_", "final_estimator_"):
@@ -144,7 +150,7 @@ def quantile_levels(estimator: Any) -> list[float]:
 
 
 def _catboost_levels(loss: str) -> list[float]:
-    """The levels in a loss such as ``MultiQuantile:alpha=0.1,0.9``. The default is the median."""
+    """Parses the levels of a loss such as ``MultiQuantile:alpha=0.1,0.9`` (default: 0.5)."""
     name, _, parameters = loss.partition(":")
     if name not in ("MAE", "MultiQuantile", "Quantile"):
         return []
@@ -159,15 +165,15 @@ def _splits(reader: InputStep) -> Iterator[tuple[int, float]]:
             yield from ((index, value) for value in values.tolist())
     elif reader.library == "xgboost":
         for tree in xgboost_files.trees_of(_learner(step)).get("trees", ()):
-            inner = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
-            yield from _pairs(tree["split_indices"][inner], tree["split_conditions"][inner])
+            splits = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
+            yield from _pairs(tree["split_indices"][splits], tree["split_conditions"][splits])
     elif hasattr(step, "tree_"):
-        inner = step.tree_.feature >= 0
-        yield from _pairs(step.tree_.feature[inner], step.tree_.threshold[inner])
+        splits = step.tree_.feature >= 0
+        yield from _pairs(step.tree_.feature[splits], step.tree_.threshold[splits])
     elif getattr(step, "is_categorical_", True) is None:  # else it has reordered its inputs
         for tree in (tree for trees in getattr(step, "_predictors", ()) for tree in trees):
-            inner = tree.nodes[tree.nodes["is_leaf"] == 0]
-            yield from _pairs(inner["feature_idx"], inner["num_threshold"])
+            splits = tree.nodes[tree.nodes["is_leaf"] == 0]
+            yield from _pairs(splits["feature_idx"], splits["num_threshold"])
 
 
 def _pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
@@ -212,9 +218,9 @@ def _pandas_categories(
     def column(index: int) -> MatrixColumn | None:
         return columns.get(_name(reader, index) or "")
 
-    def texts(index: int) -> list[Any]:
-        matched = column(index)
-        return [] if matched is None else rows.distinct(matched)
+    def distinct_values(index: int) -> list[Any]:
+        input_column = column(index)
+        return [] if input_column is None else rows.distinct(input_column)
 
     stored: Mapping[int, list[Any]] = {}
     if reader.library == "lightgbm":
@@ -223,7 +229,7 @@ def _pandas_categories(
         stored = lightgbm_files.stored_categories(text, [*map(column, range(count))], rows)
     elif reader.library == "xgboost":
         learner = _learner(reader.step)
-        stored = xgboost_files.stored_categories(learner, texts)
+        stored = xgboost_files.stored_categories(learner, distinct_values)
         for index in xgboost_files.category_splits(learner) - stored.keys():
             if (name := _name(reader, index)) and learner.get("feature_names"):
                 raise BadInput(
@@ -235,7 +241,7 @@ def _pandas_categories(
 
 
 def _category_options(readers: Sequence[InputStep], name: str) -> Form:
-    """Whether a column's categories are ordered, and their type if it matters."""
+    """Returns the ``ordered`` flag and category dtype that a booster expects for a column."""
     options: Form = {"ordered": False, "category_dtype": None}
     for reader in readers:
         if reader.library == "lightgbm":  # it splits ordered categories as numbers
@@ -269,10 +275,10 @@ def _convert_encoder_input(
         return column, {**_categorical_form("object", column, non_null), "none": is_none}
     column = as_numbers(column, rows)
     integers = {each for each in non_null if isinstance(each, int)}
-    if len(set(map(float, integers))) < len(integers):  # float64 cannot tell these ids apart
+    if len(set(map(float, integers))) < len(integers):  # float64 cannot tell these IDs apart
         raise BadInput(
-            f"the model's categories of {column.name} need more digits than float64 has",
-            "Fit the encoder on these ids as strings.",
+            f"the model's integer categories for {column.name} exceed float64 precision",
+            "Fit the encoder on these IDs as strings.",
         )
     if categories.dtype == object:
         return column, {"dtype": "object", "none": is_none}
@@ -299,7 +305,7 @@ def _convert_plain_input(
 
 
 def _signature_form(kind: str, dtype: str, readers: Sequence[InputStep]) -> Form | None:
-    """Returns the input type for MLflow type ``kind``, or None if irrelevant or lossy."""
+    """Maps MLflow type ``kind`` to an input type. Returns None if a cast is needless or lossy."""
     if kind == "float":
         return {"dtype": "float32"}
     if not any(reader.runs_user_code for reader in readers):
@@ -312,12 +318,12 @@ def _signature_form(kind: str, dtype: str, readers: Sequence[InputStep]) -> Form
 
 
 def _reads_numbers(reader: InputStep) -> bool:
-    """Whether a step was fitted on numbers, or only hands its inputs to other steps."""
+    """Whether a step was fitted on numeric input or only forwards its input to other steps."""
     step = reader.step
     if hasattr(step, "statistics_"):
         return bool(step.statistics_.dtype != object)
-    reads_words = hasattr(step, "build_analyzer") or type(step).__name__ == "FeatureHasher"
-    return not (reader.runs_user_code or reads_words)
+    is_vectorizer = hasattr(step, "build_analyzer") or type(step).__name__ == "FeatureHasher"
+    return not (reader.runs_user_code or is_vectorizer)
 
 
 def _passes_none_downstream(

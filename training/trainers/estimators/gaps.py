@@ -31,7 +31,7 @@ _SAMPLE_ROWS = 1_000
 def required_medians(
     dataset: Dataset, reference: ReferenceEstimator, codes: Container[str]
 ) -> dict[str, float]:
-    """Returns the training median of each numeric column that the estimator requires.
+    """Returns training medians for the numeric columns in which the estimator rejects NaN.
 
     For columns in ``codes``, the median is always an observed value.
     """
@@ -47,7 +47,7 @@ def required_medians(
     for name, median in medians.items():
         base_row[name] = median
 
-    def is_needed(*names: str) -> bool:
+    def fails_without(*names: str) -> bool:
         row = base_row.copy()
         row[list(names)] = np.nan
         try:
@@ -55,13 +55,13 @@ def required_medians(
         except NoAnswer:
             return True
 
-    if not is_needed(*medians) or is_needed():
+    if not fails_without(*medians) or fails_without():
         return {}
-    return {name: median for name, median in medians.items() if is_needed(name)}
+    return {name: median for name, median in medians.items() if fails_without(name)}
 
 
 def _median(values: Floats, *, is_code: bool) -> float:
-    """The median of the values that are not missing; 0 if all are."""
+    """Returns the median, ignoring NaN, or 0 if all values are NaN."""
     observed = values[~np.isnan(values)]
     if not observed.size:
         return 0.0

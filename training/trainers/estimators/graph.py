@@ -47,7 +47,7 @@ class Graph:
 
 
 def graph_of(
-    pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: FrameConverter
+    pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
 ) -> Graph:
     """Converts a numeric estimator, or a pipeline that starts with a ColumnTransformer.
 
@@ -64,7 +64,7 @@ def graph_of(
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
         model = convert_to_onnx(_without_names(pipeline), len(names))
         return Graph(model.SerializeToString(), dict.fromkeys(names))
-    parts = [*_parts(steps[0], frame, texts, typed)]
+    parts = [*_parts(steps[0], frame, texts, cast_frame)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     positions = {name: position for position, name in enumerate(columns)}
     builder = _GraphBuilder(len(positions))
@@ -76,9 +76,11 @@ def graph_of(
 
 def text_steps(pipeline: Any, texts: Container[str]) -> dict[str, tuple[Any, int]]:
     """Returns the transformers that become lookup tables, with their input column counts."""
-    first = pipeline.steps[0][1] if hasattr(pipeline, "steps") else None
-    all_names, steps = list(getattr(first, "feature_names_in_", ())), {}
-    for name, transformer, selected in getattr(first, "transformers_", ()) if all_names else ():
+    first_step = pipeline.steps[0][1] if hasattr(pipeline, "steps") else None
+    all_names, steps = list(getattr(first_step, "feature_names_in_", ())), {}
+    for name, transformer, selected in (
+        getattr(first_step, "transformers_", ()) if all_names else ()
+    ):
         names = selected_names(selected, all_names)
         if any(each in texts for each in names):
             steps[name] = transformer, len(names)
@@ -89,9 +91,9 @@ def _without_names(estimator: Any) -> Any:
     """Returns a copy of a booster without feature names, which the converter cannot handle."""
     if not hasattr(estimator, "get_booster"):
         return estimator
-    bare = deepcopy(estimator)
-    bare.get_booster().feature_names = None
-    return bare
+    copy = deepcopy(estimator)
+    copy.get_booster().feature_names = None
+    return copy
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -108,7 +110,7 @@ class _TransformerPart:
 
 
 def _parts(
-    columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: FrameConverter
+    columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], cast_frame: FrameConverter
 ) -> Iterator[_TransformerPart]:
     weights = columns.transformer_weights or {}
     for name, transformer, selected in columns.transformers_:
@@ -121,12 +123,12 @@ def _parts(
         if text_columns and len(text_columns) < len(names):
             raise NotConvertible(f"{name} reads numbers together with texts")
         if text_columns:
-            tables = _lookup_tables(name, transformer, selected, frame, texts, names, typed)
+            tables = _lookup_tables(name, transformer, selected, frame, texts, names, cast_frame)
             yield _TransformerPart(names, transformer, tables[0].shape[1], tables)
         elif isinstance(transformer, str):  # passthrough
             yield _TransformerPart(names, None, len(names))
         else:
-            sample = _dense(transformer.transform(typed(frame[names].iloc[:1])))
+            sample = _dense(transformer.transform(cast_frame(frame[names].iloc[:1])))
             yield _TransformerPart(names, transformer, sample.shape[1])
 
 
@@ -137,7 +139,7 @@ def _lookup_tables(
     frame: Any,
     texts: Mapping[str, Sequence[str]],
     names: Sequence[str],
-    typed: FrameConverter,
+    cast_frame: FrameConverter,
 ) -> list[Floats]:
     """Builds one lookup table per column, with zeros in the outputs of the other columns.
 
@@ -153,7 +155,7 @@ def _lookup_tables(
         rows = base_row.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
         try:
-            tables.append(_dense(transformer.transform(typed(rows)[selector])))
+            tables.append(_dense(transformer.transform(cast_frame(rows)[selector])))
         except (ValueError, TypeError) as error:
             raise NotConvertible(f"{name} cannot transform an unknown or missing text") from error
         unseen, tables[-1] = np.split(tables[-1], [len(probes)])
@@ -175,8 +177,8 @@ def _unseen_variants(texts: Sequence[str]) -> list[str]:
     variants = [f"{a} {b}" for a, b in pairwise(sample)]
     for text in sample:
         variants += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
-        variants += [f"{text}{end}" for end in ("s", " ", ".", "\u0301")]
-        variants += [f"{start}{text}" for start in ("x", " ", "0")]
+        variants += [f"{text}{suffix}" for suffix in ("s", " ", ".", "\u0301")]
+        variants += [f"{prefix}{text}" for prefix in ("x", " ", "0")]
     return [text for text in dict.fromkeys(variants) if text not in vocabulary]
 
 
@@ -202,8 +204,8 @@ class _GraphBuilder:
         if part.tables:
             self._look_up(part.tables, places)
             return
-        chosen = self._node("Gather", _MATRIX, self._constant(np.array(places, np.int64)), axis=1)
-        values = self._node("Cast", chosen, to=TensorProto.DOUBLE)  # as scikit-learn computes
+        inputs = self._node("Gather", _MATRIX, self._constant(np.array(places, np.int64)), axis=1)
+        values = self._node("Cast", inputs, to=TensorProto.DOUBLE)  # as scikit-learn computes
         steps = [step for _, step in getattr(part.transformer, "steps", [("", part.transformer)])]
         for step in steps:
             if step is not None and step != "passthrough":
@@ -291,28 +293,28 @@ def convert_to_onnx(estimator: Any, columns: int, *, is_exact: bool = False) -> 
     )
 
     register_boosters()
-    last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
-    options = {"zipmap": False} if hasattr(last, "predict_proba") else None
-    kind = [("X", (DoubleTensorType if is_exact else FloatTensorType)([None, columns]))]
+    final_step = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
+    options = {"zipmap": False} if hasattr(final_step, "predict_proba") else None
+    input_types = [("X", (DoubleTensorType if is_exact else FloatTensorType)([None, columns]))]
     try:
-        model = to_onnx(estimator, initial_types=kind, options=options, target_opset=OPSET)
+        model = to_onnx(estimator, initial_types=input_types, options=options, target_opset=OPSET)
     except Exception as error:  # each converter raises different errors
-        raise NotConvertible(f"{type(last).__name__} has no ONNX equivalent") from error
+        raise NotConvertible(f"{type(final_step).__name__} has no ONNX equivalent") from error
     if model.functions:
-        raise NotConvertible(f"{type(last).__name__} needs functions in ONNX")
-    route_missing_values(model, last)
+        raise NotConvertible(f"{type(final_step).__name__} needs functions in ONNX")
+    route_missing_values(model, final_step)
     return model
 
 
 def _topological_sort(nodes: Sequence[Any], matrix: str) -> list[Any]:
     """Sorts nodes topologically."""
     outputs = {name for node in nodes for name in node.output}
-    available, waiting, ordered = {matrix}, list(nodes), list[Any]()
-    while waiting:
+    available, pending, ordered = {matrix}, list(nodes), list[Any]()
+    while pending:
         ready = [
-            n for n in waiting if all(each in available or each not in outputs for each in n.input)
+            n for n in pending if all(each in available or each not in outputs for each in n.input)
         ]
         available.update(name for node in ready for name in node.output)
         ordered += ready
-        waiting = [node for node in waiting if node not in ready]
+        pending = [node for node in pending if node not in ready]
     return ordered

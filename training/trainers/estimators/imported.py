@@ -62,14 +62,14 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     check_levels(levels, dataset.answer)
     names = input_names_of(estimator)
     names = names if has_names(names, dataset.inputs) else []
-    used = used_names(estimator, names) if names else []
+    used_columns = used_names(estimator, names) if names else []
     is_array = not names and _reads_texts_by_position(estimator, dataset)
     if is_array:
-        names = used = [column.name for column in dataset.columns]
-    dataset = select_inputs(dataset, used, _input_count(estimator))
+        names = used_columns = [column.name for column in dataset.columns]
+    dataset = select_inputs(dataset, used_columns, _input_count(estimator))
     if is_booster and library == "xgboost":  # a raw booster cannot read data frames
-        if opaque := why_opaque(estimator, {}):
-            raise BadInput(opaque, "Call it from a custom class: see custom_model.")
+        if reason := why_opaque(estimator, {}):
+            raise BadInput(reason, "Wrap the model in a custom class (see custom_model).")
         return _to_native_model(estimator, library, dataset, options, ())
     if library == "lightgbm":
         settings = estimator.params if is_booster else vars(estimator)
@@ -79,7 +79,7 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     readers = readers_of(estimator, names or [column.name for column in dataset.inputs])
     dtype = "object" if is_array else "float64"
     usage = EstimatorUsage(bool(names), match.indexes if match else None, readers, dtype=dtype)
-    native = partial(_to_native_model, estimator, library, dataset, options, classes)
+    to_native = partial(_to_native_model, estimator, library, dataset, options, classes)
     remarks: list[str] = []
     if names:
         forms = forms_of(readers, dataset.inputs, family_rows(dataset), options.logged.types)
@@ -88,7 +88,7 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     if (is_array or not names) and not options.logged.columns:
         remarks.append(position_remark(dataset.plan, dataset.inputs))
     is_native = library in ("lightgbm", "xgboost")
-    fitted = convert_estimator(estimator, dataset, usage, native if is_native else None)
+    fitted = convert_estimator(estimator, dataset, usage, to_native if is_native else None)
     assert fitted.expected is not None
     if names and fitted.framework == "python":
         _check_integers(estimator, replace(dataset, inputs=fitted.columns), usage, options.logged)
@@ -103,13 +103,13 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     if not levels:
         remarks.append(levels_remark(options.logged.outputs, dataset.answer))
     if options.fill not in ("", MEDIAN):
-        remarks.append(f"--fill {options.fill} has no effect: it is only for ONNX files")
+        remarks.append(f"--fill {options.fill} has no effect: it applies only to ONNX files")
     remarks = [remark for remark in remarks if remark not in fitted.remark]
     return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
 
 
 def _check_method(method: str, dataset: Dataset) -> None:
-    """Raises BadInput if MLflow scores each class, where the family would call ``predict``."""
+    """Raises BadInput if a non-classifier family imports a method other than ``predict``."""
     if method != "predict" and dataset.answer.kind not in ("probability", "classes"):
         raise BadInput(
             f"MLflow calls the model's {method}, but the family's answer is {dataset.answer.kind}",
@@ -121,7 +121,7 @@ def _check_method(method: str, dataset: Dataset) -> None:
 def _check_integers(
     estimator: Any, dataset: Dataset, usage: EstimatorUsage, logged: MlflowSettings
 ) -> None:
-    """Raises BadInput if predictions differ between the family's floats and MLflow's integers."""
+    """Raises BadInput if passing floats for MLflow integer columns changes the predictions."""
     rows = dataset.frame("validate")
     integers = [name for name in rows if logged.types.get(name) in ("integer", "long")]
     floats = [name for name in integers if name not in usage.forms and rows[name].dtype.kind == "f"]
@@ -132,9 +132,9 @@ def _check_integers(
     expected = reference.answers(rows.astype(dict.fromkeys(floats, "int64")))
     if difference(expected, reference.answers(rows)) > FLOAT32_TOLERANCE:
         raise BadInput(
-            f"the model's signature has integers for {', '.join(floats)}, and it predicts "
-            "differently for the family's floats",
-            "Declare these features as integers, or log the model with them as doubles.",
+            f"the model's signature declares {', '.join(floats)} as integers, and its "
+            "predictions change when the family passes floats",
+            "Declare these features as integers, or use doubles in the MLflow signature.",
         )
 
 
@@ -146,7 +146,7 @@ def _reference(estimator: Any, usage: EstimatorUsage) -> ReferenceEstimator:
 
 
 def select_inputs(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:
-    """Selects the dataset's inputs by ``names``, or else its ``count`` numeric columns."""
+    """Selects input columns by name, or expects ``count`` numeric columns if ``names`` is empty."""
     return _select_by_name(dataset, names) if names else _select_numeric(dataset, count)
 
 
@@ -163,11 +163,11 @@ def _select_numeric(dataset: Dataset, count: int | None) -> Dataset:
     if count == len(kinds) != len(columns) and "list" not in kinds.values():
         columns = tuple(as_numbers(column, family_rows(dataset)) for column in dataset.columns)
     if count not in (None, len(columns)) or not columns:
-        listed = ", ".join(column.name for column in columns)
+        column_names = ", ".join(column.name for column in columns)
         raise BadInput(
             f"the model reads {count or 'its'} columns without names, but the family has "
-            f"{len(columns)} numeric columns: {listed}",
-            "Train it with a data frame, or declare its columns in model.py in training order.",
+            f"{len(columns)} numeric columns: {column_names}",
+            "Fit the model on a data frame, or declare its columns in model.py in training order.",
         )
     return replace(_with_columns(dataset, columns), inputs=columns)
 
@@ -178,7 +178,7 @@ def _with_columns(dataset: Dataset, columns: Sequence[MatrixColumn]) -> Dataset:
 
 
 def _reads_texts_by_position(estimator: Any, dataset: Dataset) -> bool:
-    """Whether the estimator was fitted on an object array as wide as the family's columns."""
+    """Whether the estimator was fitted on an unnamed array of all columns, including strings."""
     names = [column.name for column in dataset.columns]
     categories = encoder_categories(readers_of(estimator, names)).values()
     has_texts = any(isinstance(each, str) for values in categories for each in values)
@@ -202,7 +202,7 @@ def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]
         if not lightgbm_files.field(text, "objective"):
             raise BadInput(
                 "the model has a custom objective, so its scores are not probabilities",
-                "Turn them into probabilities in a custom class: see custom_model.",
+                "Convert the scores to probabilities in a custom class (see custom_model).",
             )
         return list(range(max(2, estimator.num_model_per_iteration())))
     check_probabilities(estimator)
@@ -210,7 +210,7 @@ def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]
     if any(np.ndim(each) for each in classes):
         raise BadInput(
             "the model predicts several labels, but the family has one",
-            "Select one of them in a custom class: see custom_model.",
+            "Wrap the model in a custom class that returns one label (see custom_model).",
         )
     return [each.item() if isinstance(each, np.generic) else each for each in classes]
 

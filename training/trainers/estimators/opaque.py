@@ -25,7 +25,7 @@ _TRUSTS_PROBES = ContextVar("trusts_probes", default=False)
 
 @contextmanager
 def trust_probes(is_trusting: bool) -> Iterator[None]:
-    """Converts opaque code as earlier releases did, to rebuild a version that they converted."""
+    """Temporarily allows converting custom code, to reproduce versions from earlier releases."""
     token = _TRUSTS_PROBES.set(is_trusting)
     try:
         yield
@@ -66,7 +66,7 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
             pending += value
         elif isinstance(value, np.ndarray):
             pending += value.ravel().tolist() if value.dtype == object else ()
-        elif package == "pandas" and not callable(value):  # frames have a method transform
+        elif package == "pandas" and not callable(value):  # data frames also have transform()
             continue
         elif is_code and package not in _LIBRARIES:
             yield value
@@ -76,7 +76,7 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
 
 
 def _is_lookup(transformer: Any, columns: int) -> bool:
-    """Whether each output depends only on which of an encoder's categories one column has."""
+    """Whether a transformer is equivalent to an independent category lookup per column."""
     is_encoded = False
     for step in _leaf_steps(transformer):
         kind = type(step).__name__

@@ -44,9 +44,9 @@ def is_pickle(file: Path) -> bool:
 def import_pickle(
     file: Path, dataset: Dataset, options: ImportOptions | None = None
 ) -> FittedModel:
-    """Imports the estimator in a file, using a child process.
+    """Imports a pickled estimator in a child process.
 
-    Raises BadInput if it does not fit the dataset, or if reading it exceeds a limit.
+    Raises BadInput if the model does not match the dataset or exceeds a time or memory limit.
     """
     size = file.stat().st_size
     load_seconds = LOAD_SECONDS * (1 + size // 10**9)
@@ -79,7 +79,10 @@ def import_pickle(
 
 
 def convert(path: str, work_dir: str, load_seconds: str, memory: str) -> bytes:
-    """Runs in the child: writes the model into a folder, or returns an encoded ChildFailure."""
+    """Converts a pickle in the child process and writes the model to ``work_dir``.
+
+    Returns empty bytes on success, or an encoded ChildFailure.
+    """
     del sys.modules["sklearn"]  # unblock the import, which other child processes do not need
     file, folder = Path(path), Path(work_dir)
     dataset, options = _read(folder / _ROWS)
@@ -96,7 +99,10 @@ def convert(path: str, work_dir: str, load_seconds: str, memory: str) -> bytes:
 def unpickled_model(
     file: Path, dataset: Dataset, options: ImportOptions, seconds: int = 0
 ) -> FittedModel:
-    """Imports a pickle in this process, which exits if loading exceeds ``seconds`` (0: never)."""
+    """Loads and imports a pickle in the current process.
+
+    The process is killed if loading takes longer than ``seconds``. Pass 0 for no timeout.
+    """
     from tondo.training.trainers.estimators.imported import import_estimator, select_inputs
     from tondo.training.trainers.estimators.saved import import_mlflow_archive
 
@@ -120,7 +126,7 @@ def unpickled_model(
 
 def _load_estimator(file: Path, seconds: int) -> Any:
     """Loads a fitted estimator. On timeout, SIGALRM kills the process even inside native code."""
-    previous = signal.alarm(seconds)
+    previous_alarm = signal.alarm(seconds)
     try:
         estimator = _unpickle(file)
     except MemoryError:
@@ -128,7 +134,7 @@ def _load_estimator(file: Path, seconds: int) -> Any:
     except (ImportError, AttributeError) as error:
         raise BadInput(
             f"{file.name} cannot be read: {reason(error)}",
-            "Install its dependencies, or add its classes to the project: see custom_model.",
+            "Install its dependencies, or add its classes to the project (see custom_model).",
         ) from error
     except Exception as error:  # a pickle can raise anything
         raise BadInput(
@@ -136,7 +142,7 @@ def _load_estimator(file: Path, seconds: int) -> Any:
             "Save the fitted model again with joblib.dump.",
         ) from error
     finally:
-        signal.alarm(previous)
+        signal.alarm(previous_alarm)
     if not hasattr(estimator, "predict"):
         raise BadInput(
             f"{file.name} contains a {type(estimator).__name__}, which cannot predict",
@@ -160,14 +166,14 @@ def _check_fitted(file: Path, estimator: Any) -> None:
     from sklearn.exceptions import NotFittedError
     from sklearn.utils.validation import check_is_fitted
 
-    last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
-    library = type(last).__module__.partition(".")[0]
+    final_step = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
+    library = type(final_step).__module__.partition(".")[0]
     try:
-        if library in ("lightgbm", "sklearn", "xgboost") and hasattr(last, "fit"):
-            check_is_fitted(last)
+        if library in ("lightgbm", "sklearn", "xgboost") and hasattr(final_step, "fit"):
+            check_is_fitted(final_step)
     except NotFittedError:
-        message = f"the {type(last).__name__} in {file.name} is not fitted"
-        raise BadInput(message, "Call fit before you save it.") from None
+        message = f"the {type(final_step).__name__} in {file.name} is not fitted"
+        raise BadInput(message, "Call fit before saving the model.") from None
 
 
 def _write(folder: Path, value: Any) -> None:

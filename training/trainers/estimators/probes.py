@@ -1,4 +1,4 @@
-"""Generates the rows on which a converted model is most likely to differ from its estimator."""
+"""Generates edge-case rows for testing a converted model against the original estimator."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MAX_MAGNITUDE = 1e30
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ProbedColumn:
-    """A column's type, the values that the model knows, and the thresholds of its trees.
+    """A column's type, known values and split thresholds, used to generate test rows.
 
     ``is_filled`` means that the column is imputed, so it is never missing.
     """
@@ -34,7 +34,7 @@ class ProbedColumn:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Probe:
-    """Test rows and their description. An estimator may reject ``is_extreme`` rows."""
+    """A labeled set of test rows. If ``is_extreme`` is set, the estimator may reject them."""
 
     about: str
     rows: Any
@@ -69,8 +69,8 @@ def probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator[Probe]:
     mixed = frame.iloc[random.integers(0, len(frame), _MIXED_ROWS)].reset_index(drop=True)
     for name, column in columns.items():
         values = mixed[name].iloc[random.permutation(_MIXED_ROWS)].reset_index(drop=True)
-        gaps = random.random(_MIXED_ROWS) < (0 if column.is_filled else _MISSING_FRACTION)
-        mixed[name] = values.mask(gaps)
+        is_missing = random.random(_MIXED_ROWS) < (0 if column.is_filled else _MISSING_FRACTION)
+        mixed[name] = values.mask(is_missing)
     yield Probe("rows with several missing values", mixed)
 
 
@@ -86,32 +86,37 @@ def _ordinary_values(column: ProbedColumn, values: Any) -> list[float]:
     )
     splits = splits[np.linspace(0, len(splits) - 1, min(len(splits), _MAX_THRESHOLDS)).astype(int)]
     if column.dtype == "int":
-        sides = [np.floor(splits) + step for step in (-1, 0, 1)]
+        boundary_values = [np.floor(splits) + step for step in (-1, 0, 1)]
         known_values = [each for each in known_values if each.is_integer()]
     else:
         rounded = splits.astype(np.float32)
-        sides = [splits, *(np.nextafter(rounded, np.float32(end)) for end in (-np.inf, np.inf))]
-        sides.append(_midpoints(values))
-    return [*known_values, *np.concatenate(sides).tolist(), *_bounds(values)]
+        boundary_values = [
+            splits,
+            *(np.nextafter(rounded, np.float32(end)) for end in (-np.inf, np.inf)),
+        ]
+        boundary_values.append(_midpoints(values))
+    return [*known_values, *np.concatenate(boundary_values).tolist(), *_bounds(values)]
 
 
 def _midpoints(values: Any) -> Any:
     """Returns the midpoints between a low-cardinality column's values, where trees split."""
     levels = np.unique(values[np.isfinite(values)])
-    between = (levels[1:] + levels[:-1]) / 2 if len(levels) <= _MAX_THRESHOLDS else ()
-    return np.array([float(f"{number:.12g}") for number in between])
+    midpoints = (levels[1:] + levels[:-1]) / 2 if len(levels) <= _MAX_THRESHOLDS else ()
+    return np.array([float(f"{number:.12g}") for number in midpoints])
 
 
 def _extreme_values(values: Any) -> list[float]:
-    """Whole numbers around zero and far beyond the range of a column, which float32 can hold."""
+    """Returns 0, 1, -1 and integers far outside the column's range that fit in float32."""
     low, high = _bounds(values)
     spread = max(high - low, 1.0)
-    far = [end for factor in (1, 100) for end in (low - factor * spread, high + factor * spread)]
+    outliers = [
+        end for factor in (1, 100) for end in (low - factor * spread, high + factor * spread)
+    ]
     return [
         0.0,
         1.0,
         -1.0,
-        *np.round(np.clip(far, -_MAX_MAGNITUDE, _MAX_MAGNITUDE)).astype(np.float32).tolist(),
+        *np.round(np.clip(outliers, -_MAX_MAGNITUDE, _MAX_MAGNITUDE)).astype(np.float32).tolist(),
     ]
 
 

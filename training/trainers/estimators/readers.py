@@ -14,7 +14,7 @@ _LIBRARIES = ("lightgbm", "sklearn", "xgboost")
 _WRAPPER_ATTRIBUTES = ("best_estimator_", "regressor_", "estimator_")
 
 _FORMULA_COLUMN = re.compile(r"""Q\(["'](.+?)["']\)|`(.+?)`|(?<![."'])\b(\w+)\b(?!\s*\()""")
-"""A quoted name, or a word that is not a function, an attribute or a string."""
+"""Matches a quoted or bare column name in a statsmodels formula."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -39,7 +39,7 @@ class InputStep:
 
 
 def input_names_of(estimator: Any) -> list[str]:
-    """The names of the columns that an estimator was fitted on; empty if they had none."""
+    """Returns an estimator's feature names, or an empty list if it was fitted without names."""
     if type(estimator).__name__ == "Booster":
         names = getattr(estimator, "feature_name", lambda: estimator.feature_names)()
         return list(names or ())
@@ -65,8 +65,8 @@ def _statsmodels_names(model: Any) -> list[str]:
     if isinstance(formula, str) and frame is not None:
         # exog_names lists derived terms such as C(city)[T.Oslo], so parse the formula instead.
         matches = _FORMULA_COLUMN.findall(formula.partition("~")[2])
-        read = {name for groups in matches for name in groups}
-        return [str(name) for name in frame if name in read]
+        referenced_names = {name for groups in matches for name in groups}
+        return [str(name) for name in frame if name in referenced_names]
     return [str(name) for name in model.exog_names or () if not (formula and name == "Intercept")]
 
 
@@ -77,15 +77,15 @@ def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
         return used_names(inner, names)
     if not hasattr(estimator, "transformers_"):
         return list(names)
-    parts = [
+    selectors = [
         columns for _, step, columns in estimator.transformers_ if not _is_keyword(step, "drop")
     ]
-    chosen = {name for columns in parts for name in selected_names(columns, names)}
-    return [name for name in names if name in chosen]
+    selection = {name for columns in selectors for name in selected_names(columns, names)}
+    return [name for name in names if name in selection]
 
 
 def selected_names(selected: Any, all_names: Sequence[str]) -> list[str]:
-    """The names of selected columns, which may be given by position, as a mask or as a slice."""
+    """Resolves a column selector (names, indexes, a mask or a slice) to column names."""
     return [all_names[index] for index in _indexes(selected, all_names, len(all_names))]
 
 
@@ -105,16 +105,19 @@ def downstream_readers(readers: Sequence[InputStep]) -> list[InputStep]:
     for reader in readers:
         names: Names = reader.names
         if reader.later_steps:
-            first = reader.later_steps[0]
-            if step_inputs := input_names_of(first):
+            next_step = reader.later_steps[0]
+            if step_inputs := input_names_of(next_step):
                 names = [name if name in reader.names else None for name in step_inputs]
-            if getattr(first, "n_features_in_", len(names)) == len(names):
+            if getattr(next_step, "n_features_in_", len(names)) == len(names):
                 _visit_steps(reader.later_steps, names, downstream)
     return [*downstream, *downstream_readers(downstream)] if downstream else []
 
 
 def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
-    """Collects the readers in a step, and returns its outputs if it passes inputs on."""
+    """Appends every nested step that reads a raw column to ``readers``.
+
+    Returns the names of the columns that ``step`` passes through to the next step.
+    """
     if not any(names) or _is_keyword(step, "drop"):
         return []
     if step is None or _is_keyword(step, "passthrough"):
@@ -129,8 +132,8 @@ def _visit(step: Any, names: Names, readers: list[InputStep]) -> Names:
     kind = type(step).__name__
     if kind == "SimpleImputer":  # it drops the columns that were always empty
         values = step.statistics_
-        is_kept = step.keep_empty_features or all(value == value for value in values)
-        return names if is_kept else []
+        keeps_all_columns = step.keep_empty_features or all(value == value for value in values)
+        return names if keeps_all_columns else []
     return names if kind == "FunctionTransformer" and step.func is None else []
 
 
@@ -157,10 +160,10 @@ def _indexes(selected: Any, all_names: Sequence[str], count: int) -> list[int]:
         start = all_names.index(start) if isinstance(start, str) else start
         stop = all_names.index(stop) + 1 if isinstance(stop, str) else stop
         return list(range(count)[start : stop : selected.step])
-    chosen: list[Any] = [selected] if np.isscalar(selected) else list(selected)
-    if all(isinstance(each, str) for each in chosen):
-        return [all_names.index(name) for name in chosen]
-    return list(np.arange(count)[chosen].tolist())
+    selectors: list[Any] = [selected] if np.isscalar(selected) else list(selected)
+    if all(isinstance(each, str) for each in selectors):
+        return [all_names.index(name) for name in selectors]
+    return list(np.arange(count)[selectors].tolist())
 
 
 def _steps(estimator: Any) -> list[Any]:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 class NoAnswer(BadInput):
-    """An estimator raised an error for some rows."""
+    """Raised when an estimator fails to predict."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -62,10 +62,11 @@ def check_equal(
     expected: Floats,
     columns: Mapping[str, ProbedColumn],
 ) -> None:
-    """Raises NotConvertible unless a converted model's predictions match its estimator's.
+    """Checks that a converted model predicts the same values as the original estimator.
 
-    They are compared on the validation rows, whose outputs are ``expected``, and on rows that are
-    generated from the ``columns``. Raises DamagedData if no runtime would load the model.
+    The check covers the validation rows, for which ``expected`` contains the original predictions,
+    and edge cases generated from ``columns``. Raises NotConvertible on a mismatch, or DamagedData
+    if the converted model cannot be loaded.
     """
     with TemporaryDirectory() as folder:
         file = Path(folder, FILES[fitted.framework])
@@ -115,16 +116,20 @@ def _compare(
     matrix: Any,
     expected: Floats,
     scale: Floats | float,
-    rows: str,
+    description: str,
     fitted: FittedModel,
 ) -> None:
-    form = "in ONNX" if fitted.framework == "onnx" else "as a model file"
+    format_name = "in ONNX" if fitted.framework == "onnx" else "as a model file"
     try:
         max_error = difference(expected / scale, runtime.predict(matrix) / scale)
     except Exception as error:  # each runtime raises different errors
-        raise NotConvertible(f"{form}, it fails for {rows}: {reason(error)}") from error
+        raise NotConvertible(
+            f"{format_name}, it fails for {description}: {reason(error)}"
+        ) from error
     if max_error > FLOAT32_TOLERANCE:
-        raise NotConvertible(f"its answers differ by {max_error:.2g} {form}, for {rows}")
+        raise NotConvertible(
+            f"its answers differ by {max_error:.2g} {format_name}, for {description}"
+        )
 
 
 def _matrix(columns: Sequence[MatrixColumn], rows: Any) -> Any:

@@ -51,13 +51,13 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             zip_file.extractall(folder)
         mlmodel = yaml.safe_load((folder / "MLmodel").read_text())
         if _TRANSFORMERS_FLAVOR in mlmodel["flavors"]:
-            kind, model_dataset, remark = "Labels", _select_text_column(dataset), ""
+            class_name, model_dataset, remark = "Labels", _select_text_column(dataset), ""
         else:
-            kind = "Saved"
+            class_name = "Saved"
             model_dataset, remark = _with_signature(mlmodel, dataset, select)
         requirements = (folder / "requirements.txt").read_text().splitlines()
-        limits = {
-            "class": f"saved:{kind}",
+        spec = {
+            "class": f"saved:{class_name}",
             "memory": _MEMORY,
             "paths": ["."],
             "requirements": [line for line in requirements if line and line[0] not in "#-"],
@@ -65,7 +65,7 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             "why": f"only MLflow can load {' and '.join(mlmodel['flavors'])}",
         }
         code = {"saved.py": Path(served.__file__)}
-        return replace(pack_code(limits, model_dataset, code, files_in(folder)), remark=remark)
+        return replace(pack_code(spec, model_dataset, code, files_in(folder)), remark=remark)
 
 
 def lacks_signature(archive: Path) -> bool:
@@ -93,7 +93,7 @@ def _select_text_column(dataset: Dataset) -> Dataset:
 def _with_signature(
     mlmodel: Mapping[str, Any], dataset: Dataset, select: InputSelector
 ) -> tuple[Dataset, str]:
-    """The dataset with the inputs of a model's signature, converted to its types, and a remark."""
+    """Selects and casts inputs to match the MLflow signature. Returns the dataset and a warning."""
     specs = _input_specs(mlmodel)
     names, count = [str(spec["name"]) for spec in specs if "name" in spec], len(specs) or None
     is_one_tensor = len(specs) == 1 and specs[0]["type"] == "tensor"
@@ -117,7 +117,7 @@ def _with_signature(
 def _convert_column(
     column: MatrixColumn, spec: Mapping[str, Any], rows: FamilyRows
 ) -> MatrixColumn:
-    """The column for one input of a signature. Raises BadInput if its values do not fit."""
+    """Casts a column to its MLflow signature type. Raises BadInput if that is not possible."""
     kind = spec["type"]
     if kind == "string":
         return as_texts(column, rows)

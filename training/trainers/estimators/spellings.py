@@ -38,7 +38,7 @@ _WIDTHS = range(2, 11)
 
 @dataclass(frozen=True, slots=True)
 class _Spelling:
-    """A conversion of a column, and its source code with ``{0}`` for the column."""
+    """A candidate column conversion. ``source`` is its code, with ``{0}`` for the column."""
 
     source: str
     convert: Callable[[Expr], Expr]
@@ -67,15 +67,15 @@ class _Probe:
     def known(
         self, values: Sequence[Any], dummies: Sequence[Any], *, is_respelled: bool = False
     ) -> set[int]:
-        """The indexes of the values to which the estimator responds. Raises NoAnswer."""
-        answers = self.answers(values, is_respelled=is_respelled)
-        if all(_is_same(each, answers[0]) for each in answers):
+        """Returns the indexes of the values that the estimator recognizes. Raises NoAnswer."""
+        predictions = self.answers(values, is_respelled=is_respelled)
+        if all(_is_same(each, predictions[0]) for each in predictions):
             return set()
         if dummies:
             with suppress(NoAnswer):  # the estimator rejects unknown values
                 unknown, other = self.answers(dummies, is_respelled=is_respelled)
                 if _is_same(unknown, other):
-                    return {i for i, each in enumerate(answers) if not _is_same(each, unknown)}
+                    return {i for i, each in enumerate(predictions) if not _is_same(each, unknown)}
         return set(range(len(values)))
 
 
@@ -88,18 +88,18 @@ def spelling_remarks(
     """Yields warnings about inputs that have no effect on the estimator's predictions.
 
     ``served`` holds the inputs after imputation. Columns in ``encoded`` are skipped because their
-    categories are known. Raises BadInput if the estimator expects a different spelling.
+    categories are known. Raises BadInput if the estimator expects a different format.
     """
     family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
     sample = table.take(np.arange(0, len(table), 1 + len(table) // _ROWS))
     rows, deadline = frame_of_values(dataset.plan, served, sample), time.monotonic() + _TIMEOUT_S
-    ignored, untried, fixes = [], [], {}
+    ignored, skipped, fixes = [], [], {}
     for column in dataset.inputs:
         name, dtype = column.name, family.dtype(column)
         if name in encoded or dtype not in (*NUMERIC, TEXT):
             continue
         if time.monotonic() > deadline:
-            untried.append(name)
+            skipped.append(name)
             continue
         if len(values := _sample_values(family.values(column))) < 2:
             continue
@@ -113,22 +113,20 @@ def spelling_remarks(
     if fixes:
         raise BadInput(
             f"the model ignores values of {join_names(fixes)} in the family's format, but "
-            "responds to "
-            "another spelling",
+            "recognizes them in a different format",
             _hint(dataset.inputs, fixes),
         )
     if ignored:
         yield (
             f"the model reads {join_names(ignored)}, but no tested value changed its "
-            "predictions, so "
-            "check that they are spelled as in its training data"
+            "predictions; check that the values are formatted as in its training data"
         )
-    if untried:
-        yield f"the model is too slow to check whether it responds to {join_names(untried)}"
+    if skipped:
+        yield f"the model is too slow to check whether it responds to {join_names(skipped)}"
 
 
 def _sample_values(values: pa.Array) -> list[Any]:
-    """The most frequent values, and others from the smallest to the largest."""
+    """Returns a column's most frequent values plus an evenly spaced sample of its range."""
     counts = Counter(each for each in values.drop_null().to_pylist() if each == each)
     ordered, frequent = sorted(counts), dict(counts.most_common(_VALUES))
     return sorted({*frequent, *ordered[:: 1 + len(ordered) // _VALUES], *ordered[-1:]})
@@ -141,24 +139,24 @@ def _dummy_values(dtype: DType) -> list[Any]:
 
 
 def _better_spelling(
-    probe: _Probe, dtype: DType, values: Sequence[Any], known: set[int]
+    probe: _Probe, dtype: DType, values: Sequence[Any], recognized: set[int]
 ) -> _Spelling | None:
-    """Returns the spelling that the estimator recognizes best, or None if none is better."""
+    """Returns the conversion that yields the most recognized values, or None if none helps."""
     best, count, table = None, len(values), pa.table({"value": [*values, *_dummy_values(dtype)]})
     for spelling in _spellings(dtype):
-        if len(known) == count:
+        if len(recognized) == count:
             break
-        spelled = compute_column(
+        converted = compute_column(
             spelling.convert(Col("value")), {"value": dtype}, table
         ).to_pylist()
-        if None in spelled[:count] or (dtype != TEXT and len(set(spelled[:count])) < count):
+        if None in converted[:count] or (dtype != TEXT and len(set(converted[:count])) < count):
             continue
-        dummies = [] if None in spelled or isinstance(spelled[0], bool) else spelled[count:]
-        if known and not dummies:  # no baseline for identifying known values
+        dummies = [] if None in converted or isinstance(converted[0], bool) else converted[count:]
+        if recognized and not dummies:  # no baseline for identifying known values
             continue
         with suppress(NoAnswer):
-            if (responds := probe.known(spelled[:count], dummies, is_respelled=True)) > known:
-                best, known = spelling, responds
+            if (matches := probe.known(converted[:count], dummies, is_respelled=True)) > recognized:
+                best, recognized = spelling, matches
     return best
 
 
@@ -202,7 +200,7 @@ def _zero_pad(width: int, column: Expr) -> Expr:
 
 
 def _hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _Spelling]) -> str:
-    """Lists every input, because ``columns=`` replaces all of a family's columns."""
+    """Builds a hint with a corrected ``columns=`` setting, which must list every input."""
     entries = []
     for column in columns:
         source = f'col("{column.expr.name}")' if isinstance(column.expr, Col) else "(…)"
@@ -210,9 +208,9 @@ def _hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _Spelling]) -> st
         entries.append(f'"{column.name}": {fix.source.format(source) if fix else source}')
     text = ", ".join(entries)
     imports = "col and when" if "when(" in text else "col"
-    rest = ", where … is the column's current expression" if "…" in text else ""
-    return f"In model.py, import {imports} from tondo.features, and set columns={{{text}}}{rest}"
+    suffix = ", where … is the column's current expression" if "…" in text else ""
+    return f"In model.py, import {imports} from tondo.features, and set columns={{{text}}}{suffix}"
 
 
-def _is_same(answers: Floats, others: Floats) -> bool:
-    return bool(np.allclose(answers, others, rtol=1e-6, atol=1e-12, equal_nan=True))
+def _is_same(left: Floats, right: Floats) -> bool:
+    return bool(np.allclose(left, right, rtol=1e-6, atol=1e-12, equal_nan=True))

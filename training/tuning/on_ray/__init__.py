@@ -1,4 +1,4 @@
-"""Searches with Ray Tune: on a cluster, or trial by trial in this process if that is faster."""
+"""Runs a hyperparameter search with Ray Tune, or sequentially in-process if that is faster."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ __all__ = ["MEASURED", "Ports", "Workers", "search"]
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """The interfaces that a search uses.
+    """The external dependencies of a hyperparameter search.
 
     ``workers`` takes the estimated sequential run time in seconds. It returns the cluster's
     workers, or None if a cluster is not worth the overhead.
@@ -110,7 +110,7 @@ class _TrialStopped(BaseException):
 
 
 def _run_next(searcher: JournaledSearch, scheduler: TrialScheduler, task: SearchTask) -> None:
-    """Runs one trial in this process, with the searcher and the scheduler that Ray Tune would use.
+    """Runs the next trial in-process, calling the searcher and scheduler directly.
 
     Ray Tune adds more than half a second of overhead per trial.
     """
@@ -136,7 +136,7 @@ def _no_results_error(trials: Trials) -> TrainingError:
     reasons = Counter(trial.reason for trial in trials.values() if trial.state == FAILED)
     if not reasons:
         return TrainingError(
-            "no trial finished within the budget", "Allow more time, or search fewer rounds."
+            "no trial finished within the budget", "Increase the time budget, or use fewer rounds."
         )
     reason, count = reasons.most_common(1)[0]
     return TrainingError(f"all {len(trials)} trials failed, {count} of them with: {reason}")

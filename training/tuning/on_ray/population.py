@@ -1,4 +1,4 @@
-"""Population based training with Ray's scheduler: parameters change during training.
+"""Population based training (PBT), which adapts hyperparameters during training.
 
 Each generation trains a fraction of the rounds. Ray then replaces the worst members with perturbed
 copies of the best. The result is a parameter schedule that reproduces the model in an ordinary
@@ -37,7 +37,7 @@ def evolve(
 ) -> None:
     """Trains all remaining generations, storing the models in ``folder``."""
     ends = generation_ends(task.job)
-    random.seed(task.job.seed)  # Ray's scheduler draws the first generation from it
+    random.seed(task.job.seed)  # Ray's scheduler samples from the global RNG
     scheduler = PopulationBasedTraining(
         "generation",
         "value",
@@ -91,7 +91,7 @@ def _extend_schedule(previous: Trial | None, config: Mapping[str, Any]) -> Mappi
     """Returns the parent trial's parameters with ``config`` appended to their schedule."""
     if previous is None:
         return config
-    past, rounds = previous.parameters, previous.parameters["rounds"]
-    if parameters_at(past, rounds).items() >= config.items():
-        return past
-    return {**past, "schedule": [*past.get("schedule", []), [rounds, config]]}
+    parameters, rounds = previous.parameters, previous.parameters["rounds"]
+    if parameters_at(parameters, rounds).items() >= config.items():
+        return parameters
+    return {**parameters, "schedule": [*parameters.get("schedule", []), [rounds, config]]}

@@ -45,7 +45,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
             self._tpe = TpeSearch(plan.space, self.mode, journal.whole())
 
     def __getstate__(self) -> dict[str, Any]:
-        """Gives Ray no state to save, because a search resumes from its journal."""
+        """Returns an empty state, because a search resumes from its journal instead."""
         return {}
 
     def suggest(self, trial_id: str) -> Mapping[str, Any] | str | None:
@@ -92,7 +92,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         Generations with the same parameters count as one trial. Never stops a trial.
         """
         if "generation" in result:
-            random.seed(self.job.seed + result["generation"])  # Ray draws the next one from it
+            random.seed(self.job.seed + result["generation"])  # seeds Ray's next generation
             count(result["compute_time"])
             finished = self.journal.whole()
             if result["trial"].parameters not in [trial.parameters for trial in finished]:
@@ -101,9 +101,11 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
 
     def stop_all(self) -> bool:
         """Whether the budget is spent or the search was canceled."""
-        spent = sum(t.seconds for t in (*self.journal.trials.values(), *self._running.values()))
-        is_late = self.journal.seconds() >= self.plan.seconds
-        return self.is_cancelled or is_late or spent >= self.plan.trial_seconds
+        trial_seconds = sum(
+            t.seconds for t in (*self.journal.trials.values(), *self._running.values())
+        )
+        is_timed_out = self.journal.seconds() >= self.plan.seconds
+        return self.is_cancelled or is_timed_out or trial_seconds >= self.plan.trial_seconds
 
     def expected_seconds(self) -> float:
         """Estimates how long the remaining trials would take if run sequentially."""

@@ -64,7 +64,7 @@ def run_on_cluster(
 def run(
     searcher: JournaledSearch, trial: Any, folder: Path, workers: Workers | None, **options: Any
 ) -> None:
-    """Runs Ray Tune, in a thread because it would take over the signals that cancel a search."""
+    """Runs Ray Tune in a thread, so that it cannot replace the cancellation signal handlers."""
     # The journal has all results, and the run reports its progress itself.
     os.environ.update({"TUNE_DISABLE_AUTO_CALLBACK_LOGGERS": "1", "RAY_AIR_NEW_OUTPUT": "0"})
     shutil.rmtree(folder / "tune", ignore_errors=True)
