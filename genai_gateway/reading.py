@@ -21,10 +21,10 @@ def parse_object(body: bytes) -> Json:
         data = orjson.loads(body)
     except orjson.JSONDecodeError as error:
         raise BadRequest(
-            f"the body is not JSON: {error}", "Send one JSON object in UTF-8."
+            f"the body is not JSON: {error}", "Send a UTF-8 encoded JSON object."
         ) from None
     if not isinstance(data, dict):
-        raise BadRequest("the body is not a JSON object", "Send one JSON object.")
+        raise BadRequest("the body is not a JSON object", "Send a JSON object as the body.")
     if body.count(b"{") + body.count(b"[") > MAX_DEPTH and _exceeds_depth(data, MAX_DEPTH):
         raise BadRequest(
             f"the body is nested more than {MAX_DEPTH} levels deep", "Flatten the data."
@@ -47,7 +47,7 @@ def _exceeds_depth(data: object, limit: int) -> bool:
 
 
 def read_token_count(data: Any, *path: str) -> int:
-    """The token count that a provider reports at a path; 0 if it is missing or implausible."""
+    """Returns the token count at a nested key path, or 0 if it is missing or out of range."""
     for name in path:
         data = data.get(name) if isinstance(data, dict) else None
     plausible = isinstance(data, (int, float)) and 0 <= data <= _MAX_TOKENS
@@ -62,8 +62,8 @@ def _scalar_value(text: str) -> Any:
 class Fields:
     """Reads typed fields from a JSON object. ``rest()`` returns the unread fields.
 
-    Every method raises BadRequest, which names the field, if its value has the wrong type. Null
-    counts as missing. Where a method has a ``default``, a field without one is required.
+    Methods raise BadRequest if a value has the wrong type. Null values are treated as missing. For
+    methods that accept a ``default``, omitting it makes the field required.
     """
 
     __slots__ = ("_unread", "data", "where")
@@ -72,7 +72,7 @@ class Fields:
         if not isinstance(data, dict):
             raise BadRequest(f"{where or 'the body'} is not an object", "", where)
         self.data = data
-        # YAML 1.1 reads the name of a setting that is written as a bare `on` as true.
+        # YAML 1.1 parses the unquoted key `on` as the boolean true.
         self._unread = {"on" if name is True else name: value for name, value in data.items()}
         self.where = where
 
@@ -153,28 +153,28 @@ class Fields:
         return self._unread.pop(name, None)
 
     def rest(self) -> Json:
-        """The fields that were not read, except null ones."""
+        """Returns the non-null fields that have not been read."""
         return {name: value for name, value in self._unread.items() if value is not None}
 
     def done(self) -> None:
-        """Raises BadRequest if a field was not read."""
+        """Rejects unknown fields by raising BadRequest if any field is still unread."""
         for name in self.rest():
             path = self.place(name)
             raise BadRequest(f"{path} is not a known field", f"Remove {path}.", path)
 
     def place(self, name: str) -> str:
-        """The full name of a field, for error messages."""
+        """Returns a field's dotted path, for use in error messages."""
         return f"{self.where}.{name}" if self.where else name
 
     def wrong(self, name: str, expected: str, value: object) -> BadRequest:
-        """The error for a field with an invalid value."""
+        """Returns the error to raise when a field has an invalid value."""
         path = self.place(name)
         text = f"{value!r}"
         text = text if len(text) <= 40 else f"{type(value).__name__} {text[:40]}…"
         return BadRequest(f"{path} must be {expected}, not {text}", f"Correct {path}.", path)
 
     def missing(self, name: str) -> BadRequest:
-        """The error for a missing field."""
+        """Returns the error to raise when a required field is missing."""
         path = self.place(name)
         return BadRequest(f"{path} is missing", f"Add {path}.", path)
 

@@ -9,9 +9,9 @@ _RETURN = ord("\r")
 
 
 class EventParser:
-    """Splits a stream of bytes into ``(event, data)`` pairs; skips comments and other fields.
+    """Incrementally parses server-sent events into ``(event, data)`` pairs.
 
-    Raises UpstreamFailed for an event of more than 16 MiB.
+    Comments and other fields are ignored. Raises UpstreamFailed if a line exceeds 16 MiB.
     """
 
     __slots__ = ("_buffer", "_data", "_event")
@@ -23,7 +23,7 @@ class EventParser:
         self._data: list[bytes] = []
 
     def feed(self, chunk: bytes) -> list[tuple[bytes, bytes]]:
-        """The events that this chunk completes."""
+        """Consumes a chunk of bytes and returns any events that are now complete."""
         events: list[tuple[bytes, bytes]] = []
         lines = (self._buffer + chunk).split(b"\n")
         self._buffer = lines.pop()
@@ -52,7 +52,7 @@ class EventParser:
 
 
 def event_as_sent(name: bytes, data: bytes) -> bytes:
-    """Encodes an event as the provider sent it, with or without a name."""
+    """Encodes a provider's event for forwarding. ``name`` may be empty."""
     if b"\n" in data:
         data = data.replace(b"\n", b"\ndata: ")
     return b"event: %b\ndata: %b\n\n" % (name, data) if name else b"data: %b\n\n" % data

@@ -133,11 +133,11 @@ def _modality_tokens(data: Json, name: str, modality: str) -> int:
     return sum(read_token_count(row, "tokenCount") for row in matches)
 
 
-def _format_counts(usage: Usage, table: Table, always: frozenset[str]) -> Json:
+def _format_counts(usage: Usage, table: Table, required: frozenset[str]) -> Json:
     counts: Json = {}
     for name, path in table.items():
         count = getattr(usage, name)
-        if count or name in always:
+        if count or name in required:
             parent = counts
             for outer in path[:-1]:
                 parent = parent.setdefault(outer, {})

@@ -1,4 +1,4 @@
-"""OpenAI and Anthropic field values, shared by surfaces and providers."""
+"""Maps stop reasons, tool choices and media URLs to and from the OpenAI and Anthropic formats."""
 
 from __future__ import annotations
 
@@ -57,12 +57,12 @@ def openai_finish_reason(stop: StopReason, reason: str = "") -> str:
 
 
 def data_url(media: Media) -> str:
-    """The URL of an image, audio clip or document, or its data as a data URL."""
+    """Returns the media's URL, or a base64 ``data:`` URL if its content is inline."""
     return media.url or f"data:{media.media_type};base64,{media.data}"
 
 
 def split_data_url(url: str) -> tuple[str, str] | None:
-    """Media type and base64 of a data URL; None if it is another URL or not base64."""
+    """Splits a base64 data URL into its media type and payload. Returns None for other URLs."""
     head, comma, data = url.partition(",")
     if not comma or not head.startswith("data:") or not head.endswith(";base64"):
         return None
@@ -72,7 +72,7 @@ def split_data_url(url: str) -> tuple[str, str] | None:
 def anthropic_stop_reason(stop: StopReason, has_tool_calls: bool, reason: str = "") -> str:
     """Returns Anthropic's stop reason. An unrecognized ``reason`` is passed through.
 
-    A forced tool call is a plain stop in OpenAI's schema only.
+    OpenAI reports a forced tool call as ``stop``, so that case is mapped to ``tool_use``.
     """
     return (
         _STOP_REASONS.get("tools" if has_tool_calls and stop == "stop" else stop)

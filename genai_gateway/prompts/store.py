@@ -37,23 +37,27 @@ class PromptStore:
 
     def names(self, project: str | None = None) -> list[str]:
         """Returns the sorted names of the prompts visible to ``project``."""
-        stored = (p for p in self._folder.glob("*") if any(p.glob("*.json")))
-        names = sorted(path.name.replace("@", "/") for path in stored)
+        directories = (p for p in self._folder.glob("*") if any(p.glob("*.json")))
+        names = sorted(path.name.replace("@", "/") for path in directories)
         return [name for name in names if project is None or project_of(name) in ("", project)]
 
     def versions(self, name: str) -> list[int]:
-        """The versions of a prompt, oldest first."""
+        """Returns a prompt's version numbers in ascending order."""
         return sorted(int(path.stem) for path in self._prompt_dir(name).glob("*.json"))
 
     def add(self, name: str, data: Any) -> PromptTemplate:
-        """Adds a version, or returns the latest if nothing changed. Raises BadRequest."""
+        """Stores a new version of a prompt and returns it.
+
+        If the content is unchanged, returns the latest version instead. Raises BadRequest if the
+        name or template is invalid.
+        """
         versions = self.versions(name)
         number = versions[-1] + 1 if versions else 1
         template = read_template(name, number, data)
         if versions:
-            last = self.get(name, versions[-1])
-            if last.digest == template.digest:
-                return last
+            latest = self.get(name, versions[-1])
+            if latest.digest == template.digest:
+                return latest
         path = self._prompt_dir(name) / f"{number}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
         content = orjson.dumps(data, option=orjson.OPT_INDENT_2)
@@ -67,7 +71,10 @@ class PromptStore:
         return orjson.loads(path.read_bytes()) if path.exists() else {}
 
     def promote(self, name: str, version: int, label: str = PRODUCTION) -> PromptTemplate:
-        """Moves a label to a version, and returns it. Raises NotFound, or BadRequest."""
+        """Points a label at a prompt version and returns that version.
+
+        Raises NotFound if the version does not exist, and BadRequest if the label is invalid.
+        """
         if not _LABEL.fullmatch(label):
             hint = "Start with a letter and use lower-case letters, digits, _ . and -."
             raise BadRequest(f"{label!r} is not a valid label", hint)

@@ -1,7 +1,7 @@
 """Prompt templates: messages with typed variables.
 
-Messages are text with ``{{name}}`` in it, without expressions, loops or code. Inserted values are
-never interpreted as templates.
+Messages may contain ``{{name}}`` placeholders. Expressions, loops and code are not supported, and
+substituted values are never interpreted as templates.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _TYPES: dict[Type, tuple[type, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """A variable of a prompt. ``feature`` supplies its value if the caller does not."""
+    """A prompt variable. If the caller omits it, its value is looked up from ``feature``."""
 
     name: str
     type: Type = "text"
@@ -41,8 +41,10 @@ class Variable:
 
     def written(self, value: Any) -> str:
         """Formats a value as a string. Raises BadRequest if it is too long or the wrong type."""
-        kinds = _TYPES[self.type]
-        if not isinstance(value, kinds) or (isinstance(value, bool) and bool not in kinds):
+        allowed_types = _TYPES[self.type]
+        if not isinstance(value, allowed_types) or (
+            isinstance(value, bool) and bool not in allowed_types
+        ):
             raise BadRequest(
                 f"the variable {self.name} must be {self.type}, not {type(value).__name__}",
                 f"Send {self.name} as {self.type}.",
@@ -83,12 +85,12 @@ class PromptTemplate:
 
     @property
     def label(self) -> str:
-        """Name and version, as in the audit log and in evaluations."""
+        """The ``NAME@VERSION`` identifier used in the audit log and in evaluations."""
         return f"{self.name}@{self.version}"
 
     @property
     def digest(self) -> str:
-        """SHA-256 of everything that affects the request to a model."""
+        """The SHA-256 hash of all fields that affect the rendered request."""
         body = (self.model, self.messages, self.variables, self.settings, self.lookup)
         raw = orjson.dumps(body, option=orjson.OPT_SORT_KEYS)
         return hashlib.sha256(raw).hexdigest()
@@ -142,7 +144,8 @@ def read_template(name: str, version: int, data: Any) -> PromptTemplate:
     """Parses a template. Raises BadRequest, naming the invalid field."""
     fields = Fields(data, f"{name}@{version}")
     variables = tuple(
-        _read_variable(each, variable) for each, variable in fields.named("variables")
+        _read_variable(variable_name, variable)
+        for variable_name, variable in fields.named("variables")
     )
     messages = tuple(map(_read_message, fields.each("messages")))
     template = PromptTemplate(

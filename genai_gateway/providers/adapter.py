@@ -101,7 +101,7 @@ class Adapter(Protocol):
     count_field: str = "input_tokens"
 
     def headers(self, secret: str) -> dict[str, str]:
-        """The headers for authentication."""
+        """Returns the HTTP headers that authenticate a request with ``secret``."""
         ...
 
     def chat(self, request: ChatRequest, model: str) -> Call:
@@ -118,19 +118,23 @@ class Adapter(Protocol):
 
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
         """Builds the HTTP call for an embedding request. Raises CannotTranslate."""
-        raise CannotTranslate(f"the {self.name} schema has no embeddings", "Use another model.")
+        raise CannotTranslate(
+            f"the {self.name} schema does not support embeddings", "Use another model."
+        )
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
         """Parses an embedding response."""
-        raise CannotTranslate(f"the {self.name} schema has no embeddings")
+        raise CannotTranslate(f"the {self.name} schema does not support embeddings")
 
     def rerank(self, request: RerankRequest, model: str) -> Call:
         """Builds the HTTP call for a rerank request. Raises CannotTranslate."""
-        raise CannotTranslate(f"the {self.name} schema cannot rerank", "Use another model.")
+        raise CannotTranslate(
+            f"the {self.name} schema does not support reranking", "Use another model."
+        )
 
     def ranking(self, body: Json) -> RerankAnswer:
         """Parses the relevance scores in a rerank response."""
-        raise CannotTranslate(f"the {self.name} schema cannot rerank")
+        raise CannotTranslate(f"the {self.name} schema does not support reranking")
 
     def count(self, request: ChatRequest, model: str) -> Call | None:
         """Builds a token count call, or returns None if unsupported. Raises CannotTranslate."""
@@ -159,14 +163,14 @@ def call_input(call: ToolCall) -> Json:
         data = None
     if not isinstance(data, dict):
         raise CannotTranslate(
-            f"the arguments of the call {call.id} are not a JSON object",
+            f"the arguments of tool call {call.id} are not a JSON object",
             "Send the arguments as a JSON object, which this model's provider requires.",
         )
     return data
 
 
 def is_signed_by_google(part: Part) -> bool:
-    """Whether a part is a tool call with Google's signature."""
+    """Returns whether a part is a tool call with a Gemini thought signature."""
     return isinstance(part, ToolCall) and _SIGNATURE in part.extra
 
 
@@ -178,7 +182,7 @@ def strip_signature(extra: Extra) -> Extra:
 
 
 def is_sealed(part: Part) -> TypeGuard[Opaque]:
-    """Whether a part is reasoning that only its provider can read."""
+    """Returns whether a part is encrypted reasoning that only its provider can read."""
     kinds = ("reasoning", "redacted_thinking")
     return isinstance(part, Opaque) and part.data.get("type") in kinds
 
@@ -211,7 +215,7 @@ def without_none(fields: Json) -> Json:
 
 
 class FieldFilter:
-    """Tracks the hints that an adapter drops, and rejects other unsupported fields.
+    """Drops unsupported fields that are safe to ignore (``HINTS``) and rejects the rest.
 
     With ``same_schema``, the request already uses the adapter's schema, so extra fields pass
     through.
@@ -224,7 +228,7 @@ class FieldFilter:
 
     @property
     def ignored(self) -> tuple[str, ...]:
-        """The hints that were dropped."""
+        """The names of the optional fields that were dropped from the request."""
         return tuple(self._ignored)
 
     def extra(self, extra: Extra) -> Extra:
@@ -238,12 +242,12 @@ class FieldFilter:
         return {}
 
     def ignore(self, name: str, present: object) -> None:
-        """Records a hint as dropped, if it is present."""
+        """Records that the field ``name`` was dropped, if ``present`` is truthy."""
         if present:
             self._ignored[name] = None
 
     def refuse(self, name: str, present: object) -> None:
-        """Raises CannotTranslate if a field without an equivalent is present."""
+        """Raises CannotTranslate for the unsupported field ``name`` if ``present`` is truthy."""
         if present:
             raise self.unsupported(name)
 
@@ -254,13 +258,13 @@ class FieldFilter:
         return tool.data
 
     def opaque(self, part: Opaque) -> None:
-        """Drops reasoning that only another provider can read. Raises CannotTranslate otherwise."""
+        """Drops encrypted reasoning. Raises CannotTranslate for any other opaque part."""
         if not is_sealed(part):
             raise self.unsupported(str(part.data.get("type")))
         self.ignore("reasoning", part)
 
     def unsupported(self, name: str) -> CannotTranslate:
-        """The error for a field without an equivalent in the schema."""
+        """Returns the error for a field that the provider's schema does not support."""
         return CannotTranslate(
             f"{name} is not supported by the {self._name} schema, which this model uses",
             "Remove it, or use a model whose targets have the same schema as your client.",

@@ -68,7 +68,7 @@ _ROLES = {
 _MODES = {"auto": "auto", "any": "any", "none": "none", "one": "tool"}
 # Effort levels with a different name here. With no effort set, a model reasons only if it must.
 _EFFORTS = {"none": None, "minimal": "low"}
-# The schema requires a limit.
+# The default for max_tokens, which the API requires.
 _MAX_TOKENS = 4096
 _VERTEX_VERSION = "vertex-2023-10-16"
 _BETA_NAMES = re.compile(r"[A-Za-z0-9_.:, -]+")
@@ -85,17 +85,17 @@ class AnthropicAdapter(Adapter):
         return {"anthropic-version": ANTHROPIC_VERSION, **({"x-api-key": secret} if secret else {})}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        refusals = FieldFilter(self.name, request.schema == ANTHROPIC)
+        field_filter = FieldFilter(self.name, request.schema == ANTHROPIC)
         body = client_document(request, ANTHROPIC, _is_foreign)
         if body is None:
-            body = _body(request, refusals)
+            body = _body(request, field_filter)
         body.pop(BETA, None)
         body["model"] = model
         max_tokens = request.max_tokens
         body["max_tokens"] = _MAX_TOKENS if max_tokens is None else max_tokens
         if request.stream:
             body["stream"] = True
-        return Call("/v1/messages", body, _betas(request), refusals.ignored)
+        return Call("/v1/messages", body, _betas(request), field_filter.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
         body = _body(request, FieldFilter(self.name, request.schema == ANTHROPIC)) | {
@@ -126,7 +126,10 @@ class AnthropicAdapter(Adapter):
 
 
 class VertexClaude(AnthropicAdapter):
-    """Claude on Vertex AI, below ``…/publishers/anthropic/models``. The model is in the path."""
+    """The adapter for Claude on Vertex AI.
+
+    The base URL ends in ``/publishers/anthropic/models``, and the model name is part of the path.
+    """
 
     def chat(self, request: ChatRequest, model: str) -> Call:
         call = super().chat(request, model)
@@ -141,40 +144,44 @@ class VertexClaude(AnthropicAdapter):
         return replace(call, path="/count-tokens:rawPredict", body=body)
 
 
-def _body(request: ChatRequest, refusals: FieldFilter) -> Json:
-    refusals.refuse("n", request.choices > 1)
-    refusals.refuse("a temperature above 1", (request.temperature or 0) > 1)
-    refusals.ignore("seed", request.seed is not None)
-    refusals.ignore("metadata", bool(request.metadata))
+def _body(request: ChatRequest, field_filter: FieldFilter) -> Json:
+    field_filter.refuse("n", request.choices > 1)
+    field_filter.refuse("a temperature above 1", (request.temperature or 0) > 1)
+    field_filter.ignore("seed", request.seed is not None)
+    field_filter.ignore("metadata", bool(request.metadata))
     system, messages = split(request.messages)
-    extra = dict(refusals.extra(request.extra))
+    extra = dict(field_filter.extra(request.extra))
     extra.pop(BETA, None)
     user = {"user_id": request.user} if request.user else {}
     budget = request.thinking_budget
     settings: Json = {
-        "system": _system(system, refusals),
+        "system": _system(system, field_filter),
         "temperature": request.temperature,
         "top_p": request.top_p,
         "top_k": request.top_k,
         "stop_sequences": list(request.stop) or None,
-        "tools": [_tool(tool, refusals) for tool in request.tools] or None,
+        "tools": [_tool(tool, field_filter) for tool in request.tools] or None,
         "tool_choice": _tool_choice(request),
         "thinking": None if budget is None else {"type": "enabled", "budget_tokens": budget},
-        "output_config": _output_config(request, extra.pop("output_config", {}), refusals) or None,
+        "output_config": _output_config(request, extra.pop("output_config", {}), field_filter)
+        or None,
         "metadata": {**extra.pop("metadata", {}), **user} or None,
     }
-    return {**extra, "messages": _messages(messages, refusals), **without_none(settings)}
+    return {**extra, "messages": _messages(messages, field_filter), **without_none(settings)}
 
 
 def _is_foreign(part: Part) -> bool:
-    """Whether another provider wrote a part: Claude signs all of its reasoning."""
+    """Returns whether a part came from another provider.
+
+    Claude always signs its reasoning, so unsigned reasoning must be from another model.
+    """
     if isinstance(part, Text):
         return is_translated(part.extra)
     return is_signed_by_google(part) or (isinstance(part, Reasoning) and not part.signature)
 
 
 def _betas(request: ChatRequest) -> dict[str, str]:
-    """Returns the beta features header. Raises CannotTranslate unless it is a list of names.
+    """Builds the ``anthropic-beta`` header. Raises CannotTranslate if the value is malformed.
 
     The value can also come from the request body, so it is validated to prevent header injection.
     """
@@ -183,53 +190,53 @@ def _betas(request: ChatRequest) -> dict[str, str]:
         return {}
     if not isinstance(betas, str) or not _BETA_NAMES.fullmatch(betas):
         raise CannotTranslate(
-            f"{BETA} is not a list of names", "Separate the names with commas.", BETA
+            f"{BETA} must be a list of names", "Separate the names with commas.", BETA
         )
     return {BETA: betas}
 
 
-def _system(messages: list[Message], refusals: FieldFilter) -> str | list[Json] | None:
+def _system(messages: list[Message], field_filter: FieldFilter) -> str | list[Json] | None:
     for message in messages:
-        refusals.extra(message.extra)
+        field_filter.extra(message.extra)
     parts = tuple(part for message in messages for part in message.parts)
-    return _content(parts, refusals) if parts else None
+    return _content(parts, field_filter) if parts else None
 
 
-def _messages(messages: list[Message], refusals: FieldFilter) -> list[Json]:
+def _messages(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
     """Merges consecutive messages of the same role; tool results come first."""
     merged: list[Json] = []
     for role, group in groupby(messages, lambda message: _ROLES[message.role]):
         turns = list(group)
-        extra = refusals.extra(turns[0].extra) if len(turns) == 1 else NOTHING
+        extra = field_filter.extra(turns[0].extra) if len(turns) == 1 else NOTHING
         if len(turns) > 1:
             for message in turns:
-                refusals.ignore("name", refusals.extra(message.extra))
+                field_filter.ignore("name", field_filter.extra(message.extra))
         parts = tuple(part for message in turns for part in message.parts)
         ordered = tuple(sorted(parts, key=lambda part: not isinstance(part, ToolResult)))
-        content = _content(ordered if role == "user" else parts, refusals)
+        content = _content(ordered if role == "user" else parts, field_filter)
         merged.append({**extra, "role": role, "content": content})
     return merged
 
 
-def _content(parts: tuple[Part, ...], refusals: FieldFilter) -> str | list[Json]:
+def _content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
     """Converts parts to content blocks, or to a string if there is only one plain text part."""
-    blocks = [block for part in parts if (block := _block(part, refusals)) is not None]
+    blocks = [block for part in parts if (block := _block(part, field_filter)) is not None]
     if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
         text: str = blocks[0]["text"]
         return text
     return blocks
 
 
-def _block(part: Part, refusals: FieldFilter) -> Json | None:
+def _block(part: Part, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Text):
-        cites = refusals.same_schema and not is_translated(part.extra)
-        extra = refusals.extra(part.extra if cites else strip_citations(part.extra))
+        keep_citations = field_filter.same_schema and not is_translated(part.extra)
+        extra = field_filter.extra(part.extra if keep_citations else strip_citations(part.extra))
         # The API rejects empty blocks of text.
         return {**extra, "type": "text", "text": part.text} if part.text else None
     if isinstance(part, Refusal):
         return {"type": "text", "text": part.text}
     if isinstance(part, ToolCall):
-        extra = refusals.extra(strip_signature(part.extra))
+        extra = field_filter.extra(strip_signature(part.extra))
         return {
             **extra,
             "type": "tool_use",
@@ -238,54 +245,54 @@ def _block(part: Part, refusals: FieldFilter) -> Json | None:
             "input": call_input(part),
         }
     if isinstance(part, ToolResult):
-        return _tool_result(part, refusals)
+        return _tool_result(part, field_filter)
     if isinstance(part, Media):
-        return _media(part, refusals)
-    return _reasoning_or_opaque_block(part, refusals)
+        return _media(part, field_filter)
+    return _reasoning_or_opaque_block(part, field_filter)
 
 
-def _reasoning_or_opaque_block(part: Reasoning | Opaque, refusals: FieldFilter) -> Json | None:
+def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Reasoning):
-        refusals.ignore("reasoning", not part.signature)
+        field_filter.ignore("reasoning", not part.signature)
         thinking = {"type": "thinking", "thinking": part.text, "signature": part.signature}
         return thinking if part.signature else None
     if part.schema == ANTHROPIC:
         return part.data
-    refusals.opaque(part)
+    field_filter.opaque(part)
     return None
 
 
-def _tool_result(result: ToolResult, refusals: FieldFilter) -> Json:
+def _tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
     block: Json = {
-        **refusals.extra(result.extra),
+        **field_filter.extra(result.extra),
         "type": "tool_result",
         "tool_use_id": result.call_id,
     }
     if result.parts:
-        block["content"] = _content(result.parts, refusals)
+        block["content"] = _content(result.parts, field_filter)
     if result.failed:
         block["is_error"] = True
     return block
 
 
-def _media(media: Media, refusals: FieldFilter) -> Json:
+def _media(media: Media, field_filter: FieldFilter) -> Json:
     if media.kind == "audio":
-        raise refusals.unsupported("input_audio")
+        raise field_filter.unsupported("input_audio")
     extra = dict(media.extra)
-    if not refusals.same_schema:
-        refusals.ignore("detail", extra.pop("detail", None))
-        refusals.ignore("filename", extra.pop("filename", None))
-        extra = dict(refusals.extra(extra))
+    if not field_filter.same_schema:
+        field_filter.ignore("detail", extra.pop("detail", None))
+        field_filter.ignore("filename", extra.pop("filename", None))
+        extra = dict(field_filter.extra(extra))
     source: Json = {"type": "url", "url": media.url}
     if media.data:
         source = {"type": "base64", "media_type": media.media_type, "data": media.data}
     return {**extra, "type": media.kind, "source": source}
 
 
-def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
+def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return refusals.tool(tool, ANTHROPIC)
-    data: Json = {**refusals.extra(tool.extra), "name": tool.name}
+        return field_filter.tool(tool, ANTHROPIC)
+    data: Json = {**field_filter.extra(tool.extra), "name": tool.name}
     if tool.description:
         data["description"] = tool.description
     data["input_schema"] = dict(tool.parameters) or {"type": "object"}
@@ -306,14 +313,14 @@ def _tool_choice(request: ChatRequest) -> Json | None:
     return data
 
 
-def _output_config(request: ChatRequest, extra: Json, refusals: FieldFilter) -> Json:
+def _output_config(request: ChatRequest, extra: Json, field_filter: FieldFilter) -> Json:
     config: Json = dict(extra)
     if request.effort is not None:
-        refusals.ignore("effort", request.effort in _EFFORTS)
+        field_filter.ignore("effort", request.effort in _EFFORTS)
         config["effort"] = _EFFORTS.get(request.effort, request.effort)
         config = without_none(config)
     if request.output is not None:
-        refusals.refuse("response_format json_object", request.output.kind == "json")
+        field_filter.refuse("response_format json_object", request.output.kind == "json")
         config["format"] = {"type": "json_schema", "schema": dict(request.output.schema)}
     return config
 
@@ -331,7 +338,7 @@ def _read_block(block: Json) -> Part:
 
 
 class AnthropicReader(StreamReader):
-    """Reads one streamed message; it is complete when its stop reason has arrived."""
+    """Parses an Anthropic event stream. The stream is complete once a stop reason arrives."""
 
     def __init__(self) -> None:
         self._usage: Json = {}
@@ -395,8 +402,8 @@ class AnthropicReader(StreamReader):
         elif index in self._unknown or index in self._cited:
             yield Unknown(ANTHROPIC, body)
         pages = pages_in({"citations": self._citations}, self._length - self._block_starts)
-        if cited := tuple(page.after(self._block_starts) for page in pages):
-            yield Cited(cited)
+        if citations := tuple(page.after(self._block_starts) for page in pages):
+            yield Cited(citations)
         self._citations = []
 
     def _delta(self, body: Json) -> Iterator[Event]:
@@ -429,6 +436,6 @@ class AnthropicReader(StreamReader):
                 ANTHROPIC_STOPS.get(reason, "other"), 0, delta.get("stop_sequence") or "", reason
             )
         if body.get("usage"):
-            # A later report may omit what an earlier one said.
+            # Merge the counts, because later usage events may omit fields.
             self._usage |= {name: n for name, n in body["usage"].items() if n is not None}
             yield UsageReported(anthropic_usage(self._usage))

@@ -1,4 +1,4 @@
-"""Models on Amazon Bedrock: Converse, InvokeModel for Claude, and their event streams."""
+"""Amazon Bedrock adapters for the Converse API and, for Claude, the InvokeModel API."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ _VERSION = "bedrock-2023-05-31"
 
 
 class AwsEventParser(EventParser):
-    """Parses the binary event streams of Bedrock."""
+    """Parses Bedrock's binary event stream format."""
 
     kind = "application/vnd.amazon.eventstream"
 
@@ -120,7 +120,7 @@ def _error(headers: dict[str, Any], payload: bytes) -> bytes:
 
 
 class ConverseAdapter(Adapter):
-    """Bedrock's Converse API, which serves many vendors' models under ``…/model``."""
+    """The adapter for Bedrock's Converse API. The base URL ends in ``/model``."""
 
     schema = CONVERSE
     name = "Converse"
@@ -131,26 +131,28 @@ class ConverseAdapter(Adapter):
         return {"authorization": f"Bearer {secret}"} if secret else {}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
-        refusals = FieldFilter(self.name)
-        refusals.extra(request.extra)
-        refusals.refuse("n", request.choices > 1)
-        refusals.refuse("top_k", request.top_k is not None)
-        refusals.refuse("parallel_tool_calls", request.parallel_tools is False and request.tools)
-        refusals.ignore("seed", request.seed is not None)
-        refusals.ignore("thinking", request.thinking_budget)
-        refusals.ignore("user", request.user)
-        refusals.ignore("metadata", bool(request.metadata))
+        field_filter = FieldFilter(self.name)
+        field_filter.extra(request.extra)
+        field_filter.refuse("n", request.choices > 1)
+        field_filter.refuse("top_k", request.top_k is not None)
+        field_filter.refuse(
+            "parallel_tool_calls", request.parallel_tools is False and request.tools
+        )
+        field_filter.ignore("seed", request.seed is not None)
+        field_filter.ignore("thinking", request.thinking_budget)
+        field_filter.ignore("user", request.user)
+        field_filter.ignore("metadata", bool(request.metadata))
         settings: Json = {
             "maxTokens": request.max_tokens,
             "temperature": request.temperature,
             "topP": request.top_p,
             "stopSequences": list(request.stop) or None,
         }
-        body = _conversation(request, refusals)
+        body = _conversation(request, field_filter)
         body["inferenceConfig"] = without_none(settings) or None
-        body["outputConfig"] = _output(request, refusals) or None
+        body["outputConfig"] = _output(request, field_filter) or None
         verb = "converse-stream" if request.stream else "converse"
-        return Call(f"/{quote(model, '')}/{verb}", without_none(body), ignored=refusals.ignored)
+        return Call(f"/{quote(model, '')}/{verb}", without_none(body), ignored=field_filter.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
         payload = _conversation(request, FieldFilter(self.name))
@@ -166,68 +168,71 @@ class ConverseAdapter(Adapter):
         return ConverseReader()
 
 
-def _conversation(request: ChatRequest, refusals: FieldFilter) -> Json:
+def _conversation(request: ChatRequest, field_filter: FieldFilter) -> Json:
     """Builds the system prompt, tools and messages, merging consecutive same-role messages."""
     system_messages, rest = split(request.messages)
-    refusals.ignore("system role", any(m.role in ("system", "developer") for m in rest))
+    field_filter.ignore("system role", any(m.role in ("system", "developer") for m in rest))
     messages: list[Json] = []
-    for is_model, group in groupby(rest, lambda message: message.role == "assistant"):
-        role = "assistant" if is_model else "user"
-        messages.append({"role": role, "content": _content(list(group), refusals)})
-    tools, system = _tools(request, refusals) or None, _content(system_messages, refusals) or None
+    for is_assistant, group in groupby(rest, lambda message: message.role == "assistant"):
+        role = "assistant" if is_assistant else "user"
+        messages.append({"role": role, "content": _content(list(group), field_filter)})
+    tools, system = (
+        _tools(request, field_filter) or None,
+        _content(system_messages, field_filter) or None,
+    )
     return without_none({"messages": messages, "toolConfig": tools, "system": system})
 
 
-def _content(messages: list[Message], refusals: FieldFilter) -> list[Json]:
+def _content(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
     for message in messages:
-        refusals.extra(message.extra)
-    blocks = (_block(part, refusals) for message in messages for part in message.parts)
+        field_filter.extra(message.extra)
+    blocks = (_block(part, field_filter) for message in messages for part in message.parts)
     return [block for block in blocks if block is not None]
 
 
-def _block(part: Part, refusals: FieldFilter) -> Json | None:
+def _block(part: Part, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Text):
-        refusals.extra(strip_citations(part.extra))
+        field_filter.extra(strip_citations(part.extra))
         return {"text": part.text} if part.text else None
     if isinstance(part, Refusal):
         return {"text": part.text}
     if isinstance(part, ToolCall):
-        refusals.extra(strip_signature(part.extra))
+        field_filter.extra(strip_signature(part.extra))
         return {"toolUse": {"toolUseId": part.id, "name": part.name, "input": call_input(part)}}
     if isinstance(part, ToolResult):
-        return _result(part, refusals)
+        return _result(part, field_filter)
     if isinstance(part, Media):
-        return _media(part, refusals)
-    return _reasoning_or_opaque_block(part, refusals)
+        return _media(part, field_filter)
+    return _reasoning_or_opaque_block(part, field_filter)
 
 
-def _reasoning_or_opaque_block(part: Reasoning | Opaque, refusals: FieldFilter) -> Json | None:
+def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Reasoning):
-        refusals.ignore("reasoning", not part.signature)
+        field_filter.ignore("reasoning", not part.signature)
         reasoning = {"text": part.text, "signature": part.signature}
         return {"reasoningContent": {"reasoningText": reasoning}} if part.signature else None
     if part.schema == CONVERSE:
         return part.data
     if part.schema == ANTHROPIC and part.data.get("type") == "redacted_thinking":
         return {"reasoningContent": {"redactedContent": part.data["data"]}}
-    refusals.opaque(part)
+    field_filter.opaque(part)
     return None
 
 
-def _result(result: ToolResult, refusals: FieldFilter) -> Json:
-    refusals.extra(result.extra)
-    content = [block for part in result.parts if (block := _block(part, refusals)) is not None]
+def _result(result: ToolResult, field_filter: FieldFilter) -> Json:
+    field_filter.extra(result.extra)
+    content = [block for part in result.parts if (block := _block(part, field_filter)) is not None]
     status = {"status": "error"} if result.failed else {}
     return {"toolResult": {"toolUseId": result.call_id, "content": content, **status}}
 
 
-def _media(media: Media, refusals: FieldFilter) -> Json:
+def _media(media: Media, field_filter: FieldFilter) -> Json:
     if not media.data:
-        raise refusals.unsupported(f"{media.kind} by URL")
+        raise field_filter.unsupported(f"{media.kind} by URL")
     rest = dict(media.extra)
     name = str(rest.pop("filename", None) or rest.pop("title", None) or "document")
-    refusals.ignore("detail", rest.pop("detail", None))
-    refusals.extra(rest)
+    field_filter.ignore("detail", rest.pop("detail", None))
+    field_filter.extra(rest)
     subtype = media.media_type.rpartition("/")[2]
     block: Json = {"format": _FORMATS.get(subtype, subtype), "source": {"bytes": media.data}}
     if media.kind == "document":
@@ -235,22 +240,22 @@ def _media(media: Media, refusals: FieldFilter) -> Json:
     return {media.kind: block}
 
 
-def _tools(request: ChatRequest, refusals: FieldFilter) -> Json:
+def _tools(request: ChatRequest, field_filter: FieldFilter) -> Json:
     if not request.tools:
         return {}
-    config: Json = {"tools": [_tool(tool, refusals) for tool in request.tools]}
+    config: Json = {"tools": [_tool(tool, field_filter) for tool in request.tools]}
     choice = request.tool_choice
     if choice is not None:
-        refusals.refuse("tool_choice none", choice.mode == "none")
+        field_filter.refuse("tool_choice none", choice.mode == "none")
         name = {"name": choice.name} if choice.mode == "one" else {}
         config["toolChoice"] = {_CHOICES[choice.mode]: name}
     return config
 
 
-def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
+def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return refusals.tool(tool)
-    refusals.extra(tool.extra)
+        return field_filter.tool(tool)
+    field_filter.extra(tool.extra)
     schema = dict(tool.parameters) or {"type": "object"}
     data: Json = {"name": tool.name, "inputSchema": {"json": schema}}
     if tool.description:
@@ -260,11 +265,11 @@ def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
     return {"toolSpec": data}
 
 
-def _output(request: ChatRequest, refusals: FieldFilter) -> Json:
+def _output(request: ChatRequest, field_filter: FieldFilter) -> Json:
     config: Json = {"effort": request.effort} if request.effort not in (None, "none") else {}
     output = request.output
     if output is not None:
-        refusals.refuse("response_format json_object", output.kind == "json")
+        field_filter.refuse("response_format json_object", output.kind == "json")
         json_schema: Json = {"schema": orjson.dumps(dict(output.schema)).decode()}
         metadata = {"name": output.name, "description": output.description}
         json_schema |= {name: value for name, value in metadata.items() if value}
@@ -337,7 +342,7 @@ class ConverseReader(StreamReader):
 
 
 class BedrockClaude(AnthropicAdapter):
-    """Claude through InvokeModel (under ``…/model``), which older models require.
+    """The adapter for Bedrock's InvokeModel API, which older Claude models require.
 
     The model goes in the path. The API version and beta features go in the body.
     """

@@ -1,4 +1,4 @@
-"""Interprets the errors of upstreams: whether to retry, and when."""
+"""Classifies upstream errors as retryable or not, and extracts their retry delay."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _TOO_LONG_PHRASES = (
 TOO_LONG = "context_length_exceeded"
 _RATE_LIMIT_PREFIXES = ("x-ratelimit-", "anthropic-ratelimit-")
 _MAX_ERROR_BYTES = 8_192
-# The types of errors inside a 200, and the status that each corresponds to.
+# The equivalent HTTP status for each error type that can appear in a 200 response.
 _STATUS_OF_TYPE = {
     "rate_limit_error": 429,
     "rate_limit_exceeded": 429,
@@ -42,7 +42,7 @@ _STATUS_OF_TYPE = {
 def failure_from_status(
     status: int, headers: Mapping[str, str], body: Json, now: datetime
 ) -> UpstreamFailed:
-    """The error for a response with a status other than 200."""
+    """Builds the error for a non-200 upstream response."""
     error = _error(body)
     return UpstreamFailed(
         f"the upstream returned {status}: {_message(body)}",
@@ -104,7 +104,7 @@ def _retry_delay_s(error: Json) -> float:
 
 
 def retry_after_s(headers: Mapping[str, str], now: datetime) -> float:
-    """Seconds to wait before a retry, as the upstream requests; 0 if it does not say."""
+    """Returns the delay in seconds from the ``Retry-After`` headers, or 0 if none is set."""
     for name in ("retry-after-ms", "x-ms-retry-after-ms"):
         milliseconds = _number(headers.get(name, ""))
         if milliseconds is not None:

@@ -1,4 +1,4 @@
-"""Prepares a request for a provider whose schema is not the client's."""
+"""Adapts a request for a provider that uses a different API schema than the client."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from dataclasses import replace
 from tondo.genai_gateway.conversation import ChatRequest, Opaque, Part, Text, Tool, ToolResult
 from tondo.genai_gateway.errors import CannotTranslate
 
-# Tools that a provider runs itself, and without which a model can still answer. Without others,
-# such as a search in the client's own files, the answer would be wrong.
+# Provider-hosted tools that are safe to drop. Dropping any other hosted tool, such as file search,
+# would produce an incorrect response.
 _OPTIONAL_TOOLS = ("image_generation", "tool_search", "web_fetch", "web_search")
 
 
 def adapt_to_schema(
     request: ChatRequest, schema: str, name: str
 ) -> tuple[ChatRequest, tuple[str, ...]]:
-    """Drops optional tools that the provider cannot run. Returns the request and their types.
+    """Drops optional hosted tools that the provider does not support.
 
-    ``name`` is the schema's display name. Raises CannotTranslate if a tool call is required and no
-    tools remain.
+    Returns the updated request and the types of the dropped tools. ``name`` is the schema's display
+    name. Raises CannotTranslate if a tool call is required and no tools remain.
     """
     dropped = [tool for tool in request.tools if _is_dropped(tool, schema)]
     if any(_is_reference(part) for part in request.parts()):

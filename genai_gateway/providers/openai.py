@@ -1,4 +1,4 @@
-"""The OpenAI schema, which most model servers support."""
+"""The adapter for OpenAI's Chat Completions API, which most model servers support."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ _OPENAI_EMBEDDINGS = "text-embedding-"
 
 
 Address = Callable[[str, str], str]
-"""The path of an operation for a model, below the base URL."""
+"""A function that maps an operation and a model name to a path relative to the base URL."""
 _CALL_FIELDS = {"index", "id", "type", "function"}
 _DELTA_FIELDS = {"role", "content", "refusal", "tool_calls", "reasoning_content", "reasoning"}
 _DELTA_FIELDS |= {"annotations"}
@@ -116,7 +116,7 @@ class OpenAIAdapter(Adapter):
         address: Address | None = None,
         reads_tokens: bool = False,
     ) -> None:
-        # Models on other servers get their earlier reasoning back.
+        # Reasoning from earlier turns is sent only to servers other than OpenAI and Azure.
         self._at_openai = (urlsplit(base_url).hostname or "").endswith(_OPENAI)
         self._limit_field = limit_field or (
             "max_completion_tokens" if self._at_openai else "max_tokens"
@@ -154,23 +154,26 @@ class OpenAIAdapter(Adapter):
         if document is not None:
             return Call(path, self._patch_request(document, request, model))
         same_schema = request.schema in (OPENAI_CHAT, OPENAI_COMPLETIONS)
-        refusals = FieldFilter(self.name, same_schema)
+        field_filter = FieldFilter(self.name, same_schema)
         messages = map(_strip_signatures if self._at_openai else _with_reasoning, request.messages)
         if not same_schema:
-            refusals.refuse("top_k", request.top_k is not None)
-            refusals.ignore("thinking", request.thinking_budget)
+            field_filter.refuse("top_k", request.top_k is not None)
+            field_filter.ignore("thinking", request.thinking_budget)
         body: Json = {
-            **refusals.extra(request.extra),
+            **field_filter.extra(request.extra),
             "model": model,
-            "messages": [data for message in messages for data in _messages(message, refusals)],
-            **self._settings(request, refusals),
+            "messages": [data for message in messages for data in _messages(message, field_filter)],
+            **self._settings(request, field_filter),
         }
         if request.stream:
             body |= {"stream": True, "stream_options": {"include_usage": True}}
-        return Call(path, body, ignored=refusals.ignored)
+        return Call(path, body, ignored=field_filter.ignored)
 
     def _is_foreign(self, part: Part) -> bool:
-        """Whether another provider signed or encrypted a part. Google also serves this schema."""
+        """Returns whether a part was signed or encrypted by another provider.
+
+        Google also offers this API, so its signatures count as foreign only for OpenAI and Azure.
+        """
         if isinstance(part, Opaque):
             return part.schema != OPENAI_CHAT
         if isinstance(part, ToolCall):
@@ -178,7 +181,7 @@ class OpenAIAdapter(Adapter):
         return isinstance(part, Reasoning) and bool(part.signature)
 
     def _patch_request(self, document: Json, request: ChatRequest, model: str) -> Json:
-        """The client's request with the provider's names for the model and the limit."""
+        """Sets the upstream model name and output token limit in the client's request body."""
         field = self._limit_field
         for name in ("max_tokens", "max_completion_tokens"):
             if document.pop(name, None) is not None and self._keeps_limit:
@@ -245,7 +248,7 @@ class OpenAIAdapter(Adapter):
         scores = tuple(float(result["relevance_score"]) for result in results)
         return RerankAnswer(body.get("model", ""), scores, openai_usage(body.get("usage") or {}))
 
-    def _settings(self, request: ChatRequest, refusals: FieldFilter) -> Json:
+    def _settings(self, request: ChatRequest, field_filter: FieldFilter) -> Json:
         settings: Json = {
             self._limit_field: request.max_tokens,
             "temperature": request.temperature,
@@ -258,7 +261,7 @@ class OpenAIAdapter(Adapter):
             "response_format": _output(request.output),
             "user": request.user or None,
             "metadata": dict(request.metadata) or None,
-            "tools": [_tool(tool, refusals) for tool in request.tools] or None,
+            "tools": [_tool(tool, field_filter) for tool in request.tools] or None,
             "tool_choice": _tool_choice(request.tool_choice),
             "parallel_tool_calls": request.parallel_tools,
         }
@@ -288,34 +291,34 @@ def _with_reasoning(message: Message) -> Message:
     return replace(message, parts=parts, extra={**message.extra, _REASONING: text})
 
 
-def _messages(message: Message, refusals: FieldFilter) -> list[Json]:
-    """Writes a message; tool results become separate messages before the rest."""
+def _messages(message: Message, field_filter: FieldFilter) -> list[Json]:
+    """Converts a message to OpenAI messages, starting with one for each tool result."""
     results = [
-        _tool_message(part, refusals) for part in message.parts if isinstance(part, ToolResult)
+        _tool_message(part, field_filter) for part in message.parts if isinstance(part, ToolResult)
     ]
     rest = tuple(part for part in message.parts if not isinstance(part, ToolResult))
     extra = dict(message.extra)
     reasoning = {_REASONING: extra.pop(_REASONING)} if _REASONING in extra else {}
-    extra = {**refusals.extra(extra), **reasoning}
+    extra = {**field_filter.extra(extra), **reasoning}
     if results:
         results[-1] |= extra
-        return [*results, *([_message(message.role, rest, refusals)] if rest else [])]
-    return [{**extra, **_message(message.role, rest, refusals)}]
+        return [*results, *([_message(message.role, rest, field_filter)] if rest else [])]
+    return [{**extra, **_message(message.role, rest, field_filter)}]
 
 
-def _tool_message(result: ToolResult, refusals: FieldFilter) -> Json:
-    refusals.extra(result.extra)
-    content = _content(result.parts, refusals)
+def _tool_message(result: ToolResult, field_filter: FieldFilter) -> Json:
+    field_filter.extra(result.extra)
+    content = _content(result.parts, field_filter)
     if result.failed and isinstance(content, str):
         content = f"Error: {content}"
     return {"role": "tool", "tool_call_id": result.call_id, "content": content}
 
 
-def _message(role: str, parts: tuple[Part, ...], refusals: FieldFilter) -> Json:
+def _message(role: str, parts: tuple[Part, ...], field_filter: FieldFilter) -> Json:
     if role != "assistant":
-        return {"role": role, "content": _content(parts, refusals)}
+        return {"role": role, "content": _content(parts, field_filter)}
     has_reasoning = any(isinstance(part, Reasoning) or is_sealed(part) for part in parts)
-    refusals.ignore("reasoning", has_reasoning)
+    field_filter.ignore("reasoning", has_reasoning)
     calls = [part for part in parts if isinstance(part, ToolCall)]
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
     rest = [p for p in parts if not (isinstance(p, (ToolCall, Refusal, Reasoning)) or is_sealed(p))]
@@ -323,20 +326,20 @@ def _message(role: str, parts: tuple[Part, ...], refusals: FieldFilter) -> Json:
     content = tuple(p for p in rest if not (isinstance(p, Opaque) and p.data in custom))
     message: Json = {
         "role": "assistant",
-        "content": _content(content, refusals) if content else None,
+        "content": _content(content, field_filter) if content else None,
     }
     if refusal:
         message["refusal"] = refusal
     if calls or custom:
-        message["tool_calls"] = [*(_tool_call(c, refusals) for c in calls), *custom]
+        message["tool_calls"] = [*(_tool_call(c, field_filter) for c in calls), *custom]
     return message
 
 
-def _tool_call(call: ToolCall, refusals: FieldFilter) -> Json:
+def _tool_call(call: ToolCall, field_filter: FieldFilter) -> Json:
     # Google's servers sign their tool calls in this field, and require the signature back.
     signature = {name: call.extra[name] for name in ("extra_content",) if name in call.extra}
     return {
-        **refusals.extra(strip_signature(call.extra)),
+        **field_filter.extra(strip_signature(call.extra)),
         **signature,
         "id": call.id,
         "type": "function",
@@ -344,9 +347,9 @@ def _tool_call(call: ToolCall, refusals: FieldFilter) -> Json:
     }
 
 
-def _content(parts: tuple[Part, ...], refusals: FieldFilter) -> str | list[Json]:
+def _content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
     """Converts parts to content blocks, or to a string if there is only one plain text part."""
-    blocks = [_part(part, refusals) for part in parts]
+    blocks = [_part(part, field_filter) for part in parts]
     if not blocks:
         return ""
     if len(blocks) == 1 and blocks[0].keys() == {"type", "text"}:
@@ -355,24 +358,24 @@ def _content(parts: tuple[Part, ...], refusals: FieldFilter) -> str | list[Json]
     return blocks
 
 
-def _part(part: Part, refusals: FieldFilter) -> Json:
+def _part(part: Part, field_filter: FieldFilter) -> Json:
     if isinstance(part, Text):
-        extra = part.extra if refusals.same_schema else strip_citations(part.extra)
-        return {**refusals.extra(extra), "type": "text", "text": part.text}
+        extra = part.extra if field_filter.same_schema else strip_citations(part.extra)
+        return {**field_filter.extra(extra), "type": "text", "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     if isinstance(part, Media):
-        return _media(part, refusals)
+        return _media(part, field_filter)
     if isinstance(part, Opaque) and part.schema == OPENAI_CHAT:
         return part.data
     kind = part.data.get("type", "part") if isinstance(part, Opaque) else type(part).__name__
-    raise refusals.unsupported(str(kind))
+    raise field_filter.unsupported(str(kind))
 
 
-def _media(media: Media, refusals: FieldFilter) -> Json:
+def _media(media: Media, field_filter: FieldFilter) -> Json:
     rest = dict(media.extra)
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
-    extra = dict(refusals.extra(rest))
+    extra = dict(field_filter.extra(rest))
     if media.kind == "image":
         options = {"detail": detail} if detail else {}
         image = {**extra.pop("image_url", {}), **options, "url": data_url(media)}
@@ -384,13 +387,13 @@ def _media(media: Media, refusals: FieldFilter) -> Json:
     if media.kind == "document" and media.data:
         file = {"filename": str(name or "document.pdf"), "file_data": data_url(media)}
         return {**extra, "type": "file", "file": file}
-    raise refusals.unsupported(f"a {media.kind} by URL")
+    raise field_filter.unsupported(f"a {media.kind} by URL")
 
 
-def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
+def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return refusals.tool(tool, OPENAI_CHAT)
-    function: Json = {**refusals.extra(tool.extra), "name": tool.name}
+        return field_filter.tool(tool, OPENAI_CHAT)
+    function: Json = {**field_filter.extra(tool.extra), "name": tool.name}
     if tool.description:
         function["description"] = tool.description
     if tool.parameters:
@@ -451,7 +454,7 @@ def _parts(message: Json) -> Iterator[Part]:
 
 
 def _read_content(content: Any) -> Iterator[Part]:
-    """The text of a message, which some models mix with their reasoning in a list."""
+    """Parses message content, which is a string or a list of text and reasoning blocks."""
     if isinstance(content, str) and content:
         yield Text(content)
     for part in content if isinstance(content, list) else ():
@@ -479,7 +482,7 @@ def _omit_keys(data: Json, names: set[str]) -> Json:
 
 
 class OpenAIReader(StreamReader):
-    """Reads one streamed chat completion; it is complete when every choice has a finish reason."""
+    """Parses a chat completion stream, which is complete once every choice has finished."""
 
     def __init__(self, choices: int = 1) -> None:
         self._choices = choices
@@ -509,38 +512,40 @@ class OpenAIReader(StreamReader):
         return events
 
     def _choice(self, choice: Json, events: list[Event]) -> None:
-        number: int = choice.get("index") or 0
+        choice_index: int = choice.get("index") or 0
         delta = choice.get("delta") or {"content": choice.get("text")}
         text = delta.get("content")
         if isinstance(text, list):
-            events += _deltas(text, number)
+            events += _deltas(text, choice_index)
         elif text:
-            events.append(TextDelta(text, number))
+            events.append(TextDelta(text, choice_index))
         if len(delta) > (1 if text else 0):
-            events += self._non_text_events(delta, number)
+            events += self._non_text_events(delta, choice_index)
         reason = choice.get("finish_reason")
-        if reason and number not in self._finished:
-            self._finished.add(number)
+        if reason and choice_index not in self._finished:
+            self._finished.add(choice_index)
             self.complete = len(self._finished) >= self._choices
-            events.append(Finished(OPENAI_STOPS.get(reason, "other"), number, reason=str(reason)))
+            events.append(
+                Finished(OPENAI_STOPS.get(reason, "other"), choice_index, reason=str(reason))
+            )
 
-    def _non_text_events(self, delta: Json, number: int) -> Iterator[Event]:
+    def _non_text_events(self, delta: Json, choice_index: int) -> Iterator[Event]:
         reasoning = delta.get("reasoning_content") or delta.get("reasoning")
         if reasoning and isinstance(reasoning, str):
-            yield ReasoningDelta(reasoning, number)
+            yield ReasoningDelta(reasoning, choice_index)
         if delta.get("refusal"):
-            yield RefusalDelta(delta["refusal"], number)
+            yield RefusalDelta(delta["refusal"], choice_index)
         for call in delta.get("tool_calls") or ():
-            yield from self._tool(call, number)
+            yield from self._tool(call, choice_index)
         pages = tuple(pages_in(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
         if pages:
-            yield Cited(pages, number)
+            yield Cited(pages, choice_index)
         unknown = {k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY}
         if unknown:
-            yield Unknown(OPENAI_CHAT, unknown, number)
+            yield Unknown(OPENAI_CHAT, unknown, choice_index)
 
-    def _tool(self, call: Json, number: int) -> Iterator[Event]:
-        key = number, call.get("index") or 0
+    def _tool(self, call: Json, choice_index: int) -> Iterator[Event]:
+        key = choice_index, call.get("index") or 0
         function: dict[str, Any] = call.get("function") or {}
         index, latest_id = self._tools.get(key, (0, ""))
         id_, name = call.get("id"), function.get("name")
@@ -548,19 +553,19 @@ class OpenAIReader(StreamReader):
         is_new = key not in self._tools or (name and id_ and id_ != latest_id)
         if not function and is_new:
             # A type of call that exists only in this schema.
-            yield Unknown(OPENAI_CHAT, {"tool_calls": [call]}, number)
+            yield Unknown(OPENAI_CHAT, {"tool_calls": [call]}, choice_index)
             return
         if is_new:
-            used, id_ = self._used.setdefault(number, set()), call_id(id_)
-            index = max(used) + 1 if key[1] in used else key[1]
-            used.add(index)
+            used_indexes, id_ = self._used.setdefault(choice_index, set()), call_id(id_)
+            index = max(used_indexes) + 1 if key[1] in used_indexes else key[1]
+            used_indexes.add(index)
             self._tools[key] = index, id_
             self._correct(call, "id", id_)
             extra = _omit_keys(call, _CALL_FIELDS) or NOTHING
-            yield ToolStarted(index, id_, function["name"], number, extra)
+            yield ToolStarted(index, id_, function["name"], choice_index, extra)
         self._correct(call, "index", index)
         if function.get("arguments"):
-            yield ToolDelta(index, function["arguments"], number)
+            yield ToolDelta(index, function["arguments"], choice_index)
 
     def _correct(self, call: Json, name: str, value: object) -> None:
         """Sets a tool call's ID or index so that clients can tell calls apart."""
@@ -568,14 +573,14 @@ class OpenAIReader(StreamReader):
             call[name], self._corrected = value, True
 
 
-def _deltas(content: list[Json], number: int) -> Iterator[Event]:
+def _deltas(content: list[Json], choice_index: int) -> Iterator[Event]:
     for part in _read_content(content):
         if isinstance(part, Text):
-            yield TextDelta(part.text, number)
+            yield TextDelta(part.text, choice_index)
         elif isinstance(part, Reasoning):
-            yield ReasoningDelta(part.text, number)
+            yield ReasoningDelta(part.text, choice_index)
         elif isinstance(part, Opaque):
-            yield Unknown(OPENAI_CHAT, {"content": [part.data]}, number)
+            yield Unknown(OPENAI_CHAT, {"content": [part.data]}, choice_index)
 
 
 def _start_event(chunk: Json) -> Started:

@@ -69,13 +69,13 @@ class ResponsesAdapter(OpenAIAdapter):
     def chat(self, request: ChatRequest, model: str) -> Call:
         if request.schema == OPENAI_RESPONSES and request.document:
             return _passthrough_call(request, model)
-        refusals = FieldFilter(self.name, request.schema == OPENAI_RESPONSES)
-        refusals.refuse("top_k", request.top_k is not None)
-        refusals.refuse("stop", request.stop)
-        refusals.refuse("n", request.choices > 1)
-        refusals.ignore("seed", request.seed is not None)
-        refusals.ignore("thinking", request.thinking_budget)
-        extra = dict(refusals.extra(request.extra))
+        field_filter = FieldFilter(self.name, request.schema == OPENAI_RESPONSES)
+        field_filter.refuse("top_k", request.top_k is not None)
+        field_filter.refuse("stop", request.stop)
+        field_filter.refuse("n", request.choices > 1)
+        field_filter.ignore("seed", request.seed is not None)
+        field_filter.ignore("thinking", request.thinking_budget)
+        extra = dict(field_filter.extra(request.extra))
         text_config, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
         if request.output is not None:
             text_config = {**text_config, "format": _output(request.output)}
@@ -86,7 +86,7 @@ class ResponsesAdapter(OpenAIAdapter):
             "temperature": request.temperature,
             "top_p": request.top_p,
             "parallel_tool_calls": request.parallel_tools,
-            "tools": [_tool(tool, refusals) for tool in request.tools] or None,
+            "tools": [_tool(tool, field_filter) for tool in request.tools] or None,
             "tool_choice": format_tool_choice(request.tool_choice),
             "text": text_config or None,
             "reasoning": reasoning or None,
@@ -94,9 +94,9 @@ class ResponsesAdapter(OpenAIAdapter):
             "metadata": dict(request.metadata) or None,
             "stream": request.stream or None,
         }
-        items = [item for m in request.messages for item in _items(m, refusals)]
+        items = [item for m in request.messages for item in _items(m, field_filter)]
         body = {"store": False, **extra, "model": model, "input": items, **without_none(settings)}
-        return Call("/responses", body, ignored=refusals.ignored)
+        return Call("/responses", body, ignored=field_filter.ignored)
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error") or body.get("status") == "failed":
@@ -149,64 +149,64 @@ def _drop_references(items: list[Json]) -> Iterator[Json]:
             yield item
 
 
-def _items(message: Message, refusals: FieldFilter) -> Iterator[Json]:
-    """The items of a message: text and media together, tool calls and results separately."""
-    extra = refusals.extra(message.extra)
+def _items(message: Message, field_filter: FieldFilter) -> Iterator[Json]:
+    """Converts a message to input items. Each tool call or tool result becomes its own item."""
+    extra = field_filter.extra(message.extra)
     content: list[Json] = []
     for part in message.parts:
-        item = _item(part, refusals)
+        item = _item(part, field_filter)
         if item is not None:
             if content:
                 yield {**extra, "role": message.role, "content": content}
                 content = []
             yield item
         elif not (isinstance(part, Reasoning) or is_sealed(part)):
-            content.append(_content(part, message.role, refusals))
+            content.append(_content(part, message.role, field_filter))
     if content:
         yield {**extra, "role": message.role, "content": content}
 
 
-def _item(part: Part, refusals: FieldFilter) -> Json | None:
-    """The item for a part; None if the part belongs in a message, or is dropped."""
+def _item(part: Part, field_filter: FieldFilter) -> Json | None:
+    """Converts a part to a standalone item. Returns None for message content or dropped parts."""
     if isinstance(part, ToolCall):
         call = {"call_id": part.id, "name": part.name, "arguments": part.arguments}
-        return {**refusals.extra(strip_signature(part.extra)), "type": "function_call", **call}
+        return {**field_filter.extra(strip_signature(part.extra)), "type": "function_call", **call}
     if isinstance(part, ToolResult):
         if any(not isinstance(inner, Text) for inner in part.parts):
-            raise refusals.unsupported("a tool result that is not text")
+            raise field_filter.unsupported("a tool result that is not text")
         text = "".join(inner.text for inner in part.parts if isinstance(inner, Text))
         output = f"Error: {text}" if part.failed else text
         result = {"type": "function_call_output", "call_id": part.call_id, "output": output}
-        return {**refusals.extra(part.extra), **result}
+        return {**field_filter.extra(part.extra), **result}
     if isinstance(part, Reasoning) or (is_sealed(part) and part.schema != OPENAI_RESPONSES):
-        refusals.ignore("reasoning", part)
+        field_filter.ignore("reasoning", part)
         return None
     if isinstance(part, Opaque) and not str(part.data.get("type")).startswith("input_"):
         if part.schema != OPENAI_RESPONSES:
-            raise refusals.unsupported(str(part.data.get("type")))
+            raise field_filter.unsupported(str(part.data.get("type")))
         return part.data
     return None
 
 
-def _content(part: Part, role: str, refusals: FieldFilter) -> Json:
+def _content(part: Part, role: str, field_filter: FieldFilter) -> Json:
     if isinstance(part, Text):
         kind = "output_text" if role == "assistant" else "input_text"
-        extra = part.extra if refusals.same_schema else strip_citations(part.extra)
-        return {**refusals.extra(extra), "type": kind, "text": part.text}
+        extra = part.extra if field_filter.same_schema else strip_citations(part.extra)
+        return {**field_filter.extra(extra), "type": kind, "text": part.text}
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     if isinstance(part, Media) and part.kind != "audio" and (part.kind == "image" or part.data):
-        return _media(part, refusals)
+        return _media(part, field_filter)
     if isinstance(part, Opaque) and part.schema == OPENAI_RESPONSES:
         return part.data
     kind = part.kind if isinstance(part, Media) else type(part).__name__
-    raise refusals.unsupported(kind)
+    raise field_filter.unsupported(kind)
 
 
-def _media(media: Media, refusals: FieldFilter) -> Json:
+def _media(media: Media, field_filter: FieldFilter) -> Json:
     rest = dict(media.extra)
     detail, name = rest.pop("detail", None), rest.pop("filename", None)
-    extra = refusals.extra(rest)
+    extra = field_filter.extra(rest)
     if media.kind == "image":
         options = {"detail": detail} if detail else {}
         return {**extra, "type": "input_image", "image_url": data_url(media), **options}
@@ -214,10 +214,10 @@ def _media(media: Media, refusals: FieldFilter) -> Json:
     return {**extra, "type": "input_file", **file}
 
 
-def _tool(tool: Tool | Opaque, refusals: FieldFilter) -> Json:
+def _tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     if isinstance(tool, Opaque):
-        return refusals.tool(tool, OPENAI_RESPONSES)
-    data: Json = {**refusals.extra(tool.extra), "type": "function", "name": tool.name}
+        return field_filter.tool(tool, OPENAI_RESPONSES)
+    data: Json = {**field_filter.extra(tool.extra), "type": "function", "name": tool.name}
     if tool.description:
         data["description"] = tool.description
     # This schema is strict by default; the others are not.
@@ -264,7 +264,7 @@ def stop_of(response: Json) -> tuple[StopReason, str]:
 
 
 class ResponsesReader(StreamReader):
-    """Reads one streamed response; it is complete after its final event."""
+    """Parses a Responses API event stream."""
 
     def __init__(self) -> None:
         self._tools: dict[int | str, int] = {}
@@ -303,8 +303,8 @@ class ResponsesReader(StreamReader):
         elif kind == "response.output_text.annotation.added":
             yield Unknown(OPENAI_RESPONSES, body)
             pages = pages_in({"annotations": [body["annotation"]]}, self._length)
-            if cited := tuple(page.after(self._part_starts) for page in pages):
-                yield Cited(cited)
+            if citations := tuple(page.after(self._part_starts) for page in pages):
+                yield Cited(citations)
         elif kind == "response.refusal.delta":
             yield RefusalDelta(body["delta"])
         elif kind in ("response.reasoning_summary_text.delta", "response.reasoning_text.delta"):
@@ -362,7 +362,10 @@ def _item_id(body: Json) -> str:
 
 
 def _is_streamed(item: Json) -> bool:
-    """Whether delta events carry an item's full content. They omit reasoning signatures."""
+    """Returns whether an item's full content is delivered through delta events.
+
+    Delta events do not include encrypted reasoning.
+    """
     if item["type"] == "reasoning":
         return not item.get("encrypted_content")
     return item["type"] in ("message", "function_call")

@@ -1,4 +1,5 @@
-"""Exchange records for the audit log, metrics and traces. They contain no message content.
+"""Request records for the audit log, metrics and traces. Message content is never recorded.
 
-Nothing is imported here: every command and replica uses ``chain``, and must not load the gateway.
+This file has no imports, so that commands and replicas can import ``chain`` without loading the
+whole gateway.
 """

@@ -1,4 +1,4 @@
-"""The audit log of a replica."""
+"""Writes a gateway replica's audit log."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _log = logging.getLogger("tondo.llm")
 
 
 class AuditFile(Recorder):
-    """Appends records to a file that no other process writes.
+    """Appends records to an audit log file. Only one process may write to the file.
 
-    An incomplete last line, which a crash can leave, is removed first. While the disk is full,
-    records wait in memory; when there are too many of them, ``check`` rejects further requests.
+    A partial last line left by a crash is truncated on open. If the disk is full, records are
+    buffered in memory, and ``check`` rejects new requests once that buffer is full.
     """
 
     def __init__(self, path: Path) -> None:
@@ -65,7 +65,9 @@ class AuditFile(Recorder):
                 self._waiting.popleft()
         except OSError as error:
             count = len(self._waiting)
-            _log.error("could not write the audit log (%s); %d are pending", error.strerror, count)
+            _log.error(
+                "could not write the audit log (%s); %d records are pending", error.strerror, count
+            )
 
     def close(self) -> None:
         """Flushes the file to disk, and closes it."""

@@ -42,14 +42,18 @@ def last_line(descriptor: int, size: int | None = None) -> tuple[str, int]:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result of a check: the number of valid records, and the first damaged line or 0."""
+    """The result of verifying an audit log.
+
+    ``records`` is the number of valid records. ``broken_at`` is the number of the first invalid
+    line, or 0 if the log is intact.
+    """
 
     records: int
     broken_at: int = 0
 
     @property
     def whole(self) -> bool:
-        """Whether no record was changed, removed or inserted."""
+        """Whether the hash chain is intact."""
         return not self.broken_at
 
 

@@ -25,7 +25,7 @@ class Meters(Protocol):
     """A sink for counters and histograms."""
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
-        """Adds to a counter."""
+        """Increments a counter by ``amount``."""
         ...
 
     def observe(self, name: str, value: float, labels: Mapping[str, str]) -> None:
@@ -64,33 +64,33 @@ class MetricsRecorder(Recorder):
             values.append(value)
 
     def record(self, record: ExchangeRecord) -> None:
-        model = {"model": record.model, "served": record.served}
-        by_project = {**model, "project": record.project}
+        model_labels = {"model": record.model, "served": record.served}
+        project_labels = {**model_labels, "project": record.project}
         outcome = {"surface": record.surface, "outcome": record.outcome, "cache": record.cache}
-        self._count(REQUESTS, 1, {**by_project, **outcome})
-        self._count(RETRIES, max(record.attempts - 1, 0), model)
+        self._count(REQUESTS, 1, {**project_labels, **outcome})
+        self._count(RETRIES, max(record.attempts - 1, 0), model_labels)
         for kind in ("input", "output", "cached", "reasoning"):
             if amount := getattr(record.usage, kind):
-                self._count(TOKENS, amount, {**by_project, "kind": kind})
-        self._count(COST, record.cost_nano_usd, by_project)
-        self._count(EXCESS, record.excess_nano_usd, by_project)
-        self._observe_latencies(record, model)
+                self._count(TOKENS, amount, {**project_labels, "kind": kind})
+        self._count(COST, record.cost_nano_usd, project_labels)
+        self._count(EXCESS, record.excess_nano_usd, project_labels)
+        self._observe_latencies(record, model_labels)
         self._count_findings(record)
 
-    def _observe_latencies(self, record: ExchangeRecord, model: dict[str, str]) -> None:
+    def _observe_latencies(self, record: ExchangeRecord, labels: dict[str, str]) -> None:
         if record.outcome != ANSWERED:
             return
-        self._observe(DURATION, (record.finished - record.at) / 1_000, model)
-        self._observe(FIRST_TOKEN, (record.first_token - record.at) / 1_000, model)
+        self._observe(DURATION, (record.finished - record.at) / 1_000, labels)
+        self._observe(FIRST_TOKEN, (record.first_token - record.at) / 1_000, labels)
         if record.events > 1:
             interval_ms = (record.finished - record.first_token) / (record.events - 1) / 1_000
-            self._observe(INTER_TOKEN, interval_ms, model)
+            self._observe(INTER_TOKEN, interval_ms, labels)
 
     def _count_findings(self, record: ExchangeRecord) -> None:
-        scanned = record.scanned or {}
-        for name, count in scanned.get("found", {}).items():
+        report = record.scanned or {}
+        for name, count in report.get("found", {}).items():
             # The name of a topic may contain slashes.
             side, step, finding = name.split("/", 2)
             kind, _, action = finding.rpartition("/")
-            labels = {"policy": scanned["policy"], "side": side, "step": step}
+            labels = {"policy": report["policy"], "side": side, "step": step}
             self._count(FINDINGS, count, {**labels, "kind": kind, "action": action})

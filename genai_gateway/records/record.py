@@ -1,6 +1,6 @@
-"""Exchange records, which contain no message content, and the layer that writes them.
+"""Records metadata about each gateway request. Message content is never included.
 
-This is the outermost layer, so every exchange is recorded once, whatever its outcome.
+Recording is the outermost layer, so each request is recorded exactly once, even if it fails.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ ANSWERED, REFUSED, LIMITED, FAILED, LEFT = "answered", "refused", "limited", "fa
 
 @dataclass(frozen=True, slots=True)
 class ExchangeRecord:
-    """The metadata of one exchange. Times are UTC microseconds.
+    """Metadata about one request and its response. Timestamps are UTC microseconds.
 
-    ``outcome`` is answered, refused, limited, failed, or left (the client disconnected).
-    ``scanned`` is the report of the guardrails, None if nothing was scanned. ``estimated`` means
-    that the provider reported no usage. ``prompt`` is the stored prompt that was called, ``trace``
-    the client's ``traceparent``.
+    Attributes:
+        outcome: ``answered``, ``refused``, ``limited``, ``failed`` or ``left`` (disconnected).
+        scanned: The guardrail report, or None if nothing was scanned.
+        estimated: Whether token usage was estimated because the provider did not report it.
+        prompt: The stored prompt that the request used, if any.
+        trace: The client's ``traceparent`` header.
     """
 
     id: str
@@ -57,7 +59,7 @@ class ExchangeRecord:
     trace: str = ""
 
     def data(self) -> Json:
-        """The record as JSON, for the audit log."""
+        """Returns the record as a JSON object for the audit log."""
         usage = {name: getattr(self.usage, name) for name in self.usage.__slots__}
         fields = {name: getattr(self, name) for name in self.__slots__ if name != "usage"}
         return {**fields, "usage": usage}
@@ -66,7 +68,7 @@ class ExchangeRecord:
 def build_record(
     exchange: Exchange, outcome: str, error: str, finished: int, events: int
 ) -> ExchangeRecord:
-    """The record of a finished exchange."""
+    """Builds the record for a completed request."""
     caller, request, report = exchange.caller, exchange.request, exchange.report
     return ExchangeRecord(
         id=exchange.id,
@@ -96,10 +98,10 @@ def build_record(
 
 
 class Recorder(Protocol):
-    """Receives records: the audit log, metrics or traces."""
+    """A sink for request records, such as the audit log, metrics or traces."""
 
     def record(self, record: ExchangeRecord) -> None:
-        """Receives one record; must neither block nor raise."""
+        """Handles one request record. Implementations must not block or raise."""
         ...
 
     def check(self) -> None:
@@ -112,7 +114,7 @@ class Recorder(Protocol):
 
 
 class RecordingLayer:
-    """Writes a record of every exchange."""
+    """Middleware that reports every request to the configured recorders."""
 
     def __init__(self, inner: Handler, recorders: Sequence[Recorder], clock: Clock) -> None:
         self._inner = inner
@@ -136,7 +138,7 @@ class RecordingLayer:
         return self._track_stream(exchange, reply)
 
     def refused(self, exchange: Exchange, error: GatewayError) -> GatewayError:
-        """Records an exchange that was rejected before it started, and returns the error."""
+        """Records a request that was rejected before processing, and returns ``error``."""
         self._write(exchange, error)
         return error
 
@@ -162,15 +164,15 @@ class RecordingLayer:
             attempts=1,
         )
         if caller is None:
-            earlier = self._anonymous.attempts if self._anonymous else 0
-            self._anonymous = replace(record, attempts=earlier + 1)
+            previous_count = self._anonymous.attempts if self._anonymous else 0
+            self._anonymous = replace(record, attempts=previous_count + 1)
             self._write_anonymous(now)
         else:
             for recorder in self._recorders:
                 recorder.record(record)
 
     def write_due(self, *, is_final: bool = False) -> None:
-        """Writes the buffered rejections that are due, or all of them at shutdown."""
+        """Flushes the buffered rejection records that are due, or all of them if ``is_final``."""
         now = None if is_final else self._clock.now()
         self._write_anonymous(now)
         for recorder in self._recorders:

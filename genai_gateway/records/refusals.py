@@ -14,9 +14,10 @@ _DAY = 24 * 60 * _MINUTE
 
 
 class RefusalMerger:
-    """Limits each key to one rejection record per minute once it exceeds a daily limit.
+    """Rate-limits the audit records written for rejected requests.
 
-    The merged record is the first of that minute, with the total count in ``attempts``.
+    After an API key reaches ``MAX_PER_DAY`` rejections in a day, only the first record of each
+    minute is written, with the number of rejections in ``attempts``.
     """
 
     def __init__(self) -> None:
@@ -26,7 +27,7 @@ class RefusalMerger:
     def absorbs(self, record: ExchangeRecord) -> bool:
         """Merges a record if its key is over the limit, and returns whether it was merged."""
         if record.outcome != REFUSED or (record.model and record.error != "Forbidden"):
-            return False  # guardrails have findings to report
+            return False  # guardrail rejections are never merged, to preserve their findings
         if record.at // _DAY > self._day:
             self._day, self._counts = record.at // _DAY, Counter()
         if self._counts[record.key] < MAX_PER_DAY:

@@ -1,6 +1,7 @@
-"""OpenTelemetry spans that follow the GenAI conventions, without prompts or responses.
+"""Emits OpenTelemetry spans that follow the GenAI semantic conventions.
 
-The names in the conventions are not stable yet, so all of them are defined here.
+Spans never include prompts or responses. The attribute names are defined here because the
+conventions are not stable yet.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _OPERATIONS = {
     "count": "count_tokens",
 }
 _PROPAGATOR = TraceContextTextMapPropagator()
-# The conventional names of providers, by their domains.
+# Maps API domains to OpenTelemetry provider names.
 _PROVIDERS_BY_HOST = {
     "openai.azure.com": "azure.ai.openai",
     "services.ai.azure.com": "azure.ai.inference",
@@ -53,7 +54,7 @@ _PROVIDERS_BY_HOST = {
 
 
 class SpanRecorder(Recorder):
-    """Creates spans from records, after the exchange, so that they do not slow down streams.
+    """Creates a span after each request completes, so that tracing does not slow streaming.
 
     ``providers`` maps configured provider names to their OpenTelemetry names.
     """
@@ -105,7 +106,7 @@ class SpanRecorder(Recorder):
 
 
 def open_tracer(url: str) -> Tracer:
-    """A tracer that sends spans to a collector in batches (OTLP over HTTP).
+    """Creates a tracer that exports batches of spans to an OTLP/HTTP collector.
 
     The exporter reads other settings, such as ``OTEL_EXPORTER_OTLP_HEADERS``, from the environment.
     """

@@ -1,4 +1,4 @@
-"""Spending by caller, model and day, aggregated from the audit log regardless of limits."""
+"""Aggregates spending from the audit log by caller, model and day."""
 
 from __future__ import annotations
 

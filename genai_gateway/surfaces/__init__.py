@@ -1,4 +1,4 @@
-"""Client-facing APIs. Each surface parses requests and formats responses in one schema."""
+"""The gateway's client-facing APIs, with request parsing and response formatting for each."""
 
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface
 

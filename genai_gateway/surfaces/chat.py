@@ -1,4 +1,4 @@
-"""The OpenAI chat completions surface."""
+"""Implements the OpenAI-compatible Chat Completions API."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ THINKING_BLOCKS = "thinking_blocks"
 
 
 class ChatSurface(Surface):
-    """``POST /v1/chat/completions``."""
+    """Parses requests and formats responses for ``POST /v1/chat/completions``."""
 
     schema = OPENAI_CHAT
 
@@ -66,7 +66,7 @@ class ChatSurface(Surface):
         model = fields.text("model")
         messages = tuple(map(_message, fields.each("messages")))
         if not messages:
-            raise BadRequest("messages is empty", "Send at least one message.", "messages")
+            raise BadRequest("messages must not be empty", "Send at least one message.", "messages")
         options = fields.inner("stream_options", {})
         choice, extra_choice = _tool_choice(fields.any("tool_choice"))
         output, extra_output = _output(fields)
@@ -220,7 +220,7 @@ def _tool(fields: Fields) -> Tool | Opaque:
 
 
 def _tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
-    """The choice, or the value as an extra field if it exists only in this schema."""
+    """Parses ``tool_choice``. OpenAI-specific values are returned as extra fields instead."""
     if value is None:
         return None, {}
     if isinstance(value, str) and value in TOOL_MODES:
@@ -263,19 +263,19 @@ def _output(fields: Fields) -> tuple[OutputFormat | None, Json]:
 
 
 def _max_tokens(fields: Fields) -> int | None:
-    old = fields.integer("max_tokens", least=0)
-    new = fields.integer("max_completion_tokens", least=0)
-    if old is not None and new is not None:
+    legacy_limit = fields.integer("max_tokens", least=0)
+    limit = fields.integer("max_completion_tokens", least=0)
+    if legacy_limit is not None and limit is not None:
         raise BadRequest(
             "max_tokens and max_completion_tokens are both set",
             "Send only max_completion_tokens.",
             "max_tokens",
         )
-    return new if old is None else old
+    return limit if legacy_limit is None else legacy_limit
 
 
 def read_stop(fields: Fields) -> tuple[str, ...]:
-    """The field ``stop``: a string or a list of strings. Raises BadRequest."""
+    """Parses ``stop``. Raises BadRequest unless it is a string or a list of strings."""
     value = fields.any("stop")
     if value is None:
         return ()
@@ -308,14 +308,14 @@ def _answer_message(parts: tuple[Part, ...]) -> Json:
     }
     if reasoning:
         data["reasoning_content"] = reasoning
-    sealed = [block for part in parts if (block := _sealed_reasoning(part)) is not None]
-    if sealed:
-        data[THINKING_BLOCKS] = sealed
+    thinking_blocks = [block for part in parts if (block := _sealed_reasoning(part)) is not None]
+    if thinking_blocks:
+        data[THINKING_BLOCKS] = thinking_blocks
     if calls:
         data["tool_calls"] = calls
-    pages = [page.chat_annotation() for page in _pages(parts)]
-    if pages:
-        data["annotations"] = pages
+    annotations = [page.chat_annotation() for page in _pages(parts)]
+    if annotations:
+        data["annotations"] = annotations
     return data
 
 
@@ -338,7 +338,7 @@ def _sealed_reasoning(part: Part) -> Json | None:
 
 
 def _tool_calls(parts: tuple[Part, ...]) -> Iterator[Json]:
-    """Function calls, and types of calls that exist only in this schema."""
+    """Yields the ``tool_calls`` entries of a response, including OpenAI-specific call types."""
     for part in parts:
         if isinstance(part, ToolCall):
             function = {"name": part.name, "arguments": part.arguments}
@@ -348,7 +348,7 @@ def _tool_calls(parts: tuple[Part, ...]) -> Iterator[Json]:
 
 
 class ChatWriter(StreamWriter):
-    """Writes one streamed chat completion."""
+    """Encodes a streamed response as chat completion chunks."""
 
     def __init__(self, with_usage: bool) -> None:
         self._with_usage = with_usage
@@ -360,7 +360,7 @@ class ChatWriter(StreamWriter):
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta) and event.choice in self._started_choices:
-            # There is one of these per token, so the JSON around the text is prepared in advance.
+            # This runs once per token, so the surrounding JSON is precomputed.
             return b'%s{"index":%d,"delta":{"content":%s},"finish_reason":null}%s' % (
                 self._prefix,
                 event.choice,
@@ -374,14 +374,17 @@ class ChatWriter(StreamWriter):
             return b""
         if isinstance(event, Unknown) and event.schema != OPENAI_CHAT:
             return self._redacted_chunk(event)
-        sealed = b""
+        signed_chunk = b""
         if isinstance(event, ReasoningDelta):
             thoughts = self._thoughts.setdefault(event.choice, [])
             thoughts.append(event.text)
             if event.signature:
                 part = Reasoning("".join(thoughts), event.signature)
-                sealed, self._thoughts[event.choice] = self._thinking_chunk(part, event.choice), []
-        return self._chunk(event) + sealed
+                signed_chunk, self._thoughts[event.choice] = (
+                    self._thinking_chunk(part, event.choice),
+                    [],
+                )
+        return self._chunk(event) + signed_chunk
 
     def end(self) -> bytes:
         usage = b""
@@ -416,11 +419,15 @@ class ChatWriter(StreamWriter):
         index, finish = getattr(event, "choice", 0), None
         if isinstance(event, Finished):
             finish = openai_finish_reason(event.stop, event.reason)
-        first: Json = {}
+        initial_fields: Json = {}
         if index not in self._started_choices:
             self._started_choices.add(index)
-            first = {"role": "assistant", "content": ""}
-        choice = {"index": index, "delta": {**first, **_delta(event)}, "finish_reason": finish}
+            initial_fields = {"role": "assistant", "content": ""}
+        choice = {
+            "index": index,
+            "delta": {**initial_fields, **_delta(event)},
+            "finish_reason": finish,
+        }
         return self._prefix + orjson.dumps(choice) + _END
 
 

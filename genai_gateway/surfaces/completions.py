@@ -1,4 +1,4 @@
-"""The OpenAI completions surface: a model continues prompts."""
+"""Implements the OpenAI-compatible legacy Completions API."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ _UNSUPPORTED_PROMPT = "a prompt that is not one text"
 
 
 class CompletionsSurface(Surface):
-    """Handles ``POST /v1/completions``. Each prompt becomes a message for scanning and counting.
+    """Parses requests and formats responses for ``POST /v1/completions``.
 
-    Providers with the same schema get the request unchanged. Other providers get a single prompt as
-    a chat message.
+    Each prompt is wrapped in a message for guardrails and token counting. OpenAI-compatible
+    providers receive the original request. For other providers, the request must contain a single
+    prompt, which is sent as a chat message.
     """
 
     schema = OPENAI_COMPLETIONS

@@ -1,4 +1,4 @@
-"""The OpenAI embeddings surface."""
+"""Implements the OpenAI-compatible Embeddings API."""
 
 from __future__ import annotations
 

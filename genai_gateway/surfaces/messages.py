@@ -1,4 +1,4 @@
-"""Anthropic's Messages surface."""
+"""Implements the Anthropic-compatible Messages API."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ _MODES = {"auto": "auto", "any": "any", "none": "none", "tool": "one"}
 
 
 class MessagesSurface(Surface):
-    """``POST /v1/messages``, and the requests of ``/v1/messages/count_tokens``."""
+    """Handles ``POST /v1/messages`` and parses ``/v1/messages/count_tokens`` requests."""
 
     schema = ANTHROPIC
 
@@ -63,7 +63,7 @@ class MessagesSurface(Surface):
         system = _blocks(fields, "system")
         messages = tuple(map(_message, fields.each("messages")))
         if not messages:
-            raise BadRequest("messages is empty", "Send at least one message.", "messages")
+            raise BadRequest("messages must not be empty", "Send at least one message.", "messages")
         max_tokens = fields.integer("max_tokens", least=0)
         if max_tokens is None and not count:
             raise fields.missing("max_tokens")
@@ -122,7 +122,7 @@ def reject_removed_fields(body: Json) -> None:
     for name in ("temperature", "top_p", "top_k"):
         if body.get(name) is not None:
             raise BadRequest(
-                f"{name} was removed with anthropic-version 2026-10-21",
+                f"{name} was removed in anthropic-version 2026-10-21",
                 f"Remove {name}, or send anthropic-version: 2023-06-01.",
                 name,
             )
@@ -181,7 +181,7 @@ def _tool(fields: Fields) -> Tool | Opaque:
 
 
 def _tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
-    """The choice, and whether tools may be called in parallel."""
+    """Parses ``tool_choice``. Returns the choice and whether parallel calls are allowed."""
     choice = fields.inner("tool_choice", {})
     if not choice.data:
         return None, None
@@ -195,7 +195,7 @@ def _tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
 
 
 def _output(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:
-    """The output format, the effort, and fields that exist only in this schema."""
+    """Parses ``output_config`` into the output format, reasoning effort and extra fields."""
     config = fields.inner("output_config", {})
     format_data = config.mapping("format", {}) or fields.mapping("output_format", {})
     effort = config.optional_text("effort")
@@ -226,8 +226,8 @@ def _stop(fields: Fields) -> tuple[str, ...]:
 
 def _answer_blocks(part: Part) -> Iterator[Json]:
     if isinstance(part, Text):
-        cited = [page.citation() for page in pages_in(part.extra, len(part.text))]
-        yield {"type": "text", "text": part.text, **({"citations": cited} if cited else {})}
+        citations = [page.citation() for page in pages_in(part.extra, len(part.text))]
+        yield {"type": "text", "text": part.text, **({"citations": citations} if citations else {})}
     elif isinstance(part, Refusal):
         yield {"type": "text", "text": part.text}
     elif isinstance(part, Reasoning):
@@ -247,10 +247,10 @@ def _tool_input(arguments: str) -> Json:
 
 
 class MessagesWriter(StreamWriter):
-    """Writes one streamed message.
+    """Encodes a streamed response as Anthropic server-sent events.
 
-    A block of text ends when another block begins. Tool calls stay open until the choice is
-    finished, because servers may interleave the arguments of several calls.
+    A text block is closed when the next block starts. Tool call blocks stay open until generation
+    finishes, because servers may interleave the arguments of several calls.
     """
 
     def __init__(self) -> None:
@@ -296,9 +296,9 @@ class MessagesWriter(StreamWriter):
         if isinstance(event, ToolStarted):
             return self._start_tool(event)
         if isinstance(event, Cited):
-            opened, index = self._open_text("text")
+            prefix, index = self._open_text("text")
             deltas = [{"type": "citations_delta", "citation": p.citation()} for p in event.pages]
-            return opened + b"".join(_delta(index, delta) for delta in deltas)
+            return prefix + b"".join(_delta(index, delta) for delta in deltas)
         if isinstance(event, UsageReported):
             self._usage = event.usage
         elif isinstance(event, Finished):
@@ -332,26 +332,26 @@ class MessagesWriter(StreamWriter):
         if not event.signature:
             return text
         _, index = self._open_text("thinking")
-        signed = _delta(index, {"type": "signature_delta", "signature": event.signature})
-        return text + signed + self._close_text()
+        signature_event = _delta(index, {"type": "signature_delta", "signature": event.signature})
+        return text + signature_event + self._close_text()
 
     def _open_text(self, kind: str) -> tuple[bytes, int]:
         """Opens a text or thinking block if needed. Returns the bytes to send and its index."""
         if self._text_block is not None and self._text_block[0] == kind:
             return b"", self._text_block[1]
-        closed = self._close_text()
+        stop_event = self._close_text()
         block: Json = {"type": "text", "text": ""}
         if kind == "thinking":
             block = {"type": "thinking", "thinking": "", "signature": ""}
-        opened, index = self._open(block)
+        start_event, index = self._open(block)
         self._text_block = kind, index
-        return closed + opened, index
+        return stop_event + start_event, index
 
     def _start_tool(self, event: ToolStarted) -> bytes:
-        closed, self._has_tool_calls = self._close_text(), True
+        stop_event, self._has_tool_calls = self._close_text(), True
         block = {**event.extra, "type": "tool_use", "id": event.id, "name": event.name, "input": {}}
-        opened, self._tools[event.index] = self._open(block)
-        return closed + opened
+        start_event, self._tools[event.index] = self._open(block)
+        return stop_event + start_event
 
     def _open(self, block: Json) -> tuple[bytes, int]:
         index = self._next
@@ -366,11 +366,11 @@ class MessagesWriter(StreamWriter):
         return _event({"type": "content_block_stop", "index": index})
 
     def _close_all(self) -> bytes:
-        closed = self._close_text()
+        stop_events = self._close_text()
         for index in self._tools.values():
-            closed += _event({"type": "content_block_stop", "index": index})
+            stop_events += _event({"type": "content_block_stop", "index": index})
         self._tools = {}
-        return closed
+        return stop_events
 
 
 def _delta(index: int, delta: Json) -> bytes:

@@ -1,4 +1,4 @@
-"""The endpoints of the gateway."""
+"""Maps HTTP methods and paths to gateway endpoints."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Kind = Literal["chat", "embeddings", "rerank", "count", "models", "health"]
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """An API endpoint: its request kind, surface and required key scope."""
+    """A gateway endpoint, with its request kind, API format and required API key scope."""
 
     kind: Kind
     name: str
@@ -46,7 +46,7 @@ class Endpoint:
             message = (
                 f"anthropic-version {version!r} is not supported"
                 if version
-                else ("the header anthropic-version is missing")
+                else ("the anthropic-version header is missing")
             )
             raise BadRequest(message, f"Send anthropic-version: {' or '.join(ANTHROPIC_VERSIONS)}.")
         if version != ANTHROPIC_VERSIONS[0]:
@@ -70,7 +70,7 @@ _HEALTH = Endpoint("health", "health", _CHAT, "models")
 
 
 def resolve_endpoint(method: str, path: str) -> Endpoint:
-    """The endpoint of a path. Raises NotFound."""
+    """Returns the endpoint for an HTTP method and path. Raises NotFound if none matches."""
     if method == "POST" and path in _POST:
         return _POST[path]
     if method == "GET":
@@ -81,13 +81,13 @@ def resolve_endpoint(method: str, path: str) -> Endpoint:
         if path in ("/healthz", "/health"):
             return _HEALTH
     raise NotFound(
-        f"{method} {path} is not a route of the gateway",
+        f"{method} {path} is not a gateway endpoint",
         f"Use POST {', '.join(_POST)}, or GET /v1/models.",
     )
 
 
 def surface_for_errors(endpoint: Endpoint | None, headers: Mapping[str, str]) -> Surface:
-    """The surface that formats errors: the endpoint's, or the one that the headers suggest."""
+    """Selects the API format for an error response, based on the endpoint or the headers."""
     if endpoint is not None and endpoint.kind not in ("models", "health"):
         return endpoint.surface
     return _MESSAGES if "anthropic-version" in headers else _CHAT

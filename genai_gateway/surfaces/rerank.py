@@ -1,4 +1,4 @@
-"""The rerank surface, compatible with Cohere, Jina, vLLM and llama.cpp."""
+"""Implements the rerank API, compatible with Cohere, Jina, vLLM and llama.cpp."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ def read_rerank(body: Json) -> RerankRequest:
         raise fields.wrong("documents", "a non-empty list", documents)
     if len(documents) > _MAX_DOCUMENTS:
         message = f"more than {_MAX_DOCUMENTS:,} documents: {len(documents):,}"
-        raise BadRequest(message, "Send several requests.", "documents")
-    texts = [_text(fields, number, document) for number, document in enumerate(documents)]
+        raise BadRequest(message, "Split the documents across multiple requests.", "documents")
+    texts = [_text(fields, index, document) for index, document in enumerate(documents)]
     return RerankRequest(
         model=fields.text("model"),
         inputs=(query, *texts),
@@ -41,8 +41,8 @@ def rerank_data(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
     return {"id": id_, "model": answer.model, "results": results, "usage": usage}
 
 
-def _text(fields: Fields, number: int, document: Any) -> str:
+def _text(fields: Fields, index: int, document: Any) -> str:
     text = document.get("text") if isinstance(document, dict) else document
     if not isinstance(text, str):
-        raise fields.wrong(f"documents[{number}]", "a string", document)
+        raise fields.wrong(f"documents[{index}]", "a string", document)
     return text

@@ -38,7 +38,7 @@ class _ToolDeclaration:
 
 
 def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
-    """The tools of a request. Raises BadRequest."""
+    """Parses a request's tool definitions. Raises BadRequest if one is invalid."""
     for tool in fields.each("tools", []):
         kind = tool.text("type")
         if kind == "function":
@@ -79,7 +79,7 @@ class ClientTools:
         return name in self._declared and self._declared[name].takes_text
 
     def item(self, call: Json) -> Json:
-        """A call as an output item in the client's form."""
+        """Converts a function call to an output item of the tool type the client declared."""
         declaration = self._declared.get(call.get("name", ""))
         if declaration is None:
             return call
@@ -117,7 +117,7 @@ def _declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _ToolDecla
     for tool in document.get("tools") or ():
         if tool["type"] == "namespace":
             for inner in tool["tools"]:
-                declared = _ToolDeclaration(inner["name"], tool["name"])
-                yield _qualified_name(tool["name"], inner["name"]), declared
+                declaration = _ToolDeclaration(inner["name"], tool["name"])
+                yield _qualified_name(tool["name"], inner["name"]), declaration
         elif tool["type"] == "custom":
             yield tool["name"], _ToolDeclaration(tool["name"], takes_text=True)

@@ -1,6 +1,7 @@
-"""The OpenAI Responses surface.
+"""Implements the OpenAI-compatible Responses API.
 
-The gateway stores no conversations, and rejects fields that refer to one.
+The gateway does not store conversations, so it rejects stateful fields such as
+``previous_response_id``.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ _LOCATION_FIELDS: dict[str, Json] = {
 
 
 class ResponsesSurface(Surface):
-    """``POST /v1/responses``."""
+    """Parses requests and formats responses for ``POST /v1/responses``."""
 
     schema = OPENAI_RESPONSES
 
@@ -136,7 +137,7 @@ def _refuse_stateful(fields: Fields) -> None:
     for name in _STATEFUL:
         if fields.any(name):
             raise BadRequest(
-                f"{name} needs stored conversations, which the gateway does not have",
+                f"{name} requires stored conversations, which the gateway does not support",
                 "Send the whole conversation in input.",
                 name,
             )
@@ -202,7 +203,7 @@ def _part(fields: Fields) -> Part:
     kind = fields.text("type")
     if kind in ("input_text", "output_text", "text"):
         text = fields.text("text")
-        # Part of earlier answers, but not of the model's input.
+        # Discard output-only fields that clients echo from earlier responses.
         fields.any("annotations"), fields.any("logprobs")
         return Text(text, fields.rest() or NOTHING)
     if kind == "refusal":
@@ -225,17 +226,17 @@ def _media(kind: Any, url: str, extra: Extra) -> Media:
 
 
 def _reasoning(data: Json) -> Part:
-    """Reasoning that the gateway wrote (see ``_reasoning_item``), or OpenAI's own."""
-    sealed = data.get("encrypted_content")
-    if not sealed:
+    """Parses a reasoning item created by OpenAI or by ``_reasoning_item``."""
+    encrypted_content = data.get("encrypted_content")
+    if not encrypted_content:
         # Prefer the full reasoning to its summary.
         name = "content" if data.get("content") else "summary"
         parts = Fields(data, "reasoning").items(name, [])
         return Reasoning("".join(Fields(part, name).text("text", "") for part in parts))
-    if isinstance(sealed, str) and sealed.startswith("{"):
+    if isinstance(encrypted_content, str) and encrypted_content.startswith("{"):
         try:
-            signed = orjson.loads(sealed)
-            return Reasoning(str(signed["text"]), str(signed["signature"]))
+            payload = orjson.loads(encrypted_content)
+            return Reasoning(str(payload["text"]), str(payload["signature"]))
         except (orjson.JSONDecodeError, KeyError):
             pass
     return Opaque(OPENAI_RESPONSES, data)
@@ -269,7 +270,7 @@ def _output(text_config: Fields) -> OutputFormat | None:
 
 
 def _response_head(id_: str, model: str, created_s: int, request: ChatRequest) -> Json:
-    """A response in progress: the settings of the request, without output."""
+    """Builds an ``in_progress`` response with the request's settings and no output."""
     return {
         "id": id_,
         "object": "response",
@@ -299,7 +300,7 @@ def _response_head(id_: str, model: str, created_s: int, request: ChatRequest) -
 def _final_fields(
     stop: StopReason, reason: str, output: Sequence[Json], usage: Usage | None
 ) -> Json:
-    """The fields that change when a response is complete."""
+    """Returns the status, output and usage fields of a finished response."""
     reason = (reason or "error") if stop == "other" else _INCOMPLETE.get(stop, "")
     return {
         "status": "incomplete" if reason else "completed",
@@ -310,7 +311,7 @@ def _final_fields(
 
 
 def _output_items(choice: Choice, id_: str) -> list[Json]:
-    """The parts of a choice as output items: reasoning, messages, tool calls."""
+    """Converts a choice to reasoning, message and tool call output items."""
     items: list[Json] = []
     for part in choice.parts:
         n = len(items)
@@ -329,16 +330,16 @@ def _output_items(choice: Choice, id_: str) -> list[Json]:
 
 
 def _content_part(part: Part) -> Json:
-    """Text or a refusal as a part of a message."""
+    """Formats text or a refusal as a message content part."""
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     text, extra = (part.text, part.extra) if isinstance(part, Text) else ("", NOTHING)
-    pages = [page.annotation() for page in pages_in(extra, len(text))]
-    return {"type": "output_text", "text": text, "annotations": pages, "logprobs": []}
+    annotations = [page.annotation() for page in pages_in(extra, len(text))]
+    return {"type": "output_text", "text": text, "annotations": annotations, "logprobs": []}
 
 
 def _message_item(id_: str, content: list[Json], status: str = "completed") -> Json:
-    """A message as an output item."""
+    """Builds an assistant ``message`` output item."""
     return {
         "id": id_,
         "type": "message",
@@ -351,7 +352,7 @@ def _message_item(id_: str, content: list[Json], status: str = "completed") -> J
 def _call_item(
     id_: str, call_id: str, name: str, arguments: str, status: str = "completed"
 ) -> Json:
-    """A function call as an output item."""
+    """Builds a ``function_call`` output item."""
     return {
         "id": id_,
         "type": "function_call",
@@ -363,15 +364,15 @@ def _call_item(
 
 
 def _reasoning_item(id_: str, text: str, signature: str) -> Json:
-    """Reasoning as an output item; clients return its signature in ``encrypted_content``."""
+    """Builds a ``reasoning`` output item, with any signature in ``encrypted_content``."""
     item: Json = {
         "id": id_,
         "type": "reasoning",
         "summary": [{"type": "summary_text", "text": text}] if text else [],
     }
     if signature:
-        sealed = orjson.dumps({"text": text, "signature": signature}).decode()
-        item["encrypted_content"] = sealed
+        encrypted_content = orjson.dumps({"text": text, "signature": signature}).decode()
+        item["encrypted_content"] = encrypted_content
     return item
 
 
@@ -424,7 +425,7 @@ class _OutputItem:
         return "".join(self.words)
 
     def data(self, status: str = "completed") -> Json:
-        """The item so far."""
+        """Returns the item as JSON, with the content received so far."""
         if self.kind == "tool":
             item = _call_item(self.id, self.call_id, self.name, self.text, status)
             return {**self.extra, **item}
@@ -433,7 +434,7 @@ class _OutputItem:
         return _message_item(self.id, [self.part()] if status == "completed" else [], status)
 
     def part(self) -> Json:
-        """The content part of a message, or the summary part of reasoning."""
+        """Returns the item's text as a message content part or a reasoning summary part."""
         if self.kind == "reasoning":
             return {"type": "summary_text", "text": self.text}
         if self.kind == "refusal":
@@ -442,9 +443,9 @@ class _OutputItem:
 
 
 class ResponsesWriter(StreamWriter):
-    """Writes one streamed response.
+    """Encodes a streamed response as Responses API events.
 
-    An item of text ends when another begins. Tool calls stay open until the answer is finished,
+    A text item is closed when the next item starts. Tool calls stay open until generation finishes,
     because servers may interleave the arguments of several calls.
     """
 
@@ -472,11 +473,11 @@ class ResponsesWriter(StreamWriter):
         return b"".join(self._write_other(event))
 
     def end(self) -> bytes:
-        closed = b"".join(self._close_all())
-        output, end = [self._done[n] for n in sorted(self._done)], self._finished
-        final = {**self._head, **_final_fields(end.stop, end.reason, output, self._usage)}
+        closing_events = b"".join(self._close_all())
+        output, finish = [self._done[n] for n in sorted(self._done)], self._finished
+        final = {**self._head, **_final_fields(finish.stop, finish.reason, output, self._usage)}
         name = f"response.{final['status']}"
-        return closed + self._event(name, {"response": final})
+        return closing_events + self._event(name, {"response": final})
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
         body = openai_problem(error, request_id)["error"]

@@ -1,4 +1,4 @@
-"""The chat surface interface and helpers shared by its implementations."""
+"""The interface and shared helpers for the gateway's client-facing chat APIs."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class StreamWriter(Protocol):
     """Writes a streamed response as server-sent events."""
 
     def event(self, event: Event) -> bytes:
-        """The bytes for an event; empty if the client needs none."""
+        """Encodes a stream event. Returns empty bytes if nothing needs to be sent."""
         ...
 
     def end(self) -> bytes:
@@ -62,7 +62,7 @@ class Surface(Protocol):
     schema: str
 
     def read(self, body: Json) -> ChatRequest:
-        """The request in the internal representation. Raises BadRequest."""
+        """Parses a request body into a ``ChatRequest``. Raises BadRequest if it is invalid."""
         ...
 
     def answer(self, answer: Answer, request: ChatRequest) -> Json:
@@ -74,7 +74,7 @@ class Surface(Protocol):
         ...
 
     def problem(self, error: GatewayError, request_id: str) -> Json:
-        """The body of an error."""
+        """Builds the JSON body of an error response."""
         return openai_problem(error, request_id)
 
 
@@ -112,12 +112,12 @@ def native_answer(answer: Answer, schema: str) -> Json | None:
     if answer.schema != schema or not answer.document:
         return None
     document = dict(answer.document)
-    head = {
+    defaults = {
         "id": answer.id,
         "model": answer.model,
         _TIMESTAMP_FIELDS.get(schema, "id"): answer.created_s,
     }
-    for name, value in head.items():
+    for name, value in defaults.items():
         document[name] = document.get(name) or value
     return document
 

@@ -1,1 +1,1 @@
-"""Model servers: routing, retries, timeouts and connections."""
+"""Routing, retries, timeouts and connection handling for upstream model servers."""

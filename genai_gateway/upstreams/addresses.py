@@ -1,4 +1,4 @@
-"""The addresses that the gateway may connect to."""
+"""Restricts which IP addresses the gateway can connect to, to prevent SSRF."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ _METADATA = frozenset(
 
 
 async def resolve(host: str, port: int, private: bool) -> list[str]:
-    """The permitted addresses of a host. Raises UpstreamFailed if there are none."""
+    """Resolves a hostname to its allowed IP addresses. Raises UpstreamFailed if none remain."""
     loop = asyncio.get_running_loop()
     try:
         entries = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
-        raise UpstreamFailed("the upstream's host name is unknown") from None
+        raise UpstreamFailed("the upstream's hostname could not be resolved") from None
     addresses = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
     allowed = [address for address in addresses if may_connect(address, private)]
     if not allowed:
-        raise UpstreamFailed("all addresses of the upstream are blocked")
+        raise UpstreamFailed("the upstream resolves only to blocked IP addresses")
     return allowed
 
 
 def may_connect(address: str, private: bool) -> bool:
-    """Whether the gateway may connect to an address; ``private`` permits private networks.
+    """Returns whether an IP address is allowed. Set ``private`` to allow private networks.
 
     Link-local addresses and cloud metadata services are always blocked.
     """
@@ -43,18 +43,21 @@ def may_connect(address: str, private: bool) -> bool:
 
 
 def validate_base_url(url: str, private: bool) -> str:
-    """A base URL without its trailing slash. Raises ConfigurationError if it is not permitted."""
+    """Validates a provider's base URL and returns it without a trailing slash.
+
+    Raises ConfigurationError if the URL is malformed or its host is blocked.
+    """
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ConfigurationError(f"{url!r} is not an http or https URL")
     if parts.username or parts.query or parts.fragment:
         raise ConfigurationError(
-            f"the base URL for {parts.hostname} has more than a scheme, a host and a path",
+            f"the base URL for {parts.hostname} may contain only a scheme, host, port and path",
             "Remove any credentials, query and fragment. Pass secrets as env:NAME or file:PATH.",
         )
     if not _host_allowed(parts.hostname, private):
         raise ConfigurationError(
-            f"{parts.hostname} is an address in a private network",
+            f"{parts.hostname} is a private network address",
             "Set private: true for this provider to allow it.",
         )
     return url.rstrip("/")

@@ -59,15 +59,15 @@ _MAX_TIMESTAMP_S = 2**53
 _ENVELOPE_FIELDS = frozenset(
     {"created", "id", "model", "object", "obfuscation", "service_tier", "system_fingerprint"}
 )
-# The errors that an answer with an unexpected structure causes.
+# Exceptions raised while parsing a malformed response.
 _MALFORMED = (KeyError, TypeError, ValueError, AttributeError, IndexError)
 
 
 class Turn(Protocol):
-    """One request, translated for one provider and ready to send.
+    """A chat request that has been translated for a provider and is ready to send.
 
-    ``ignored`` names the hints that were dropped. Once the provider has answered, ``limits`` has
-    its headers about rate limits.
+    ``ignored`` lists the optional fields that were dropped. ``limits`` contains the provider's rate
+    limit headers once it has responded.
     """
 
     ignored: tuple[str, ...] = ()
@@ -86,7 +86,7 @@ class Backend(Protocol):
     """The interface for sending requests to a provider."""
 
     def turn(self, request: ChatRequest, model: str) -> Turn:
-        """Translates a request, without sending it. Raises CannotTranslate."""
+        """Prepares a chat request for the provider. Raises CannotTranslate if unsupported."""
         ...
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
@@ -95,7 +95,7 @@ class Backend(Protocol):
 
     async def rerank(self, request: RerankRequest, model: str) -> RerankAnswer:
         """Scores documents by relevance. Raises CannotTranslate or UpstreamFailed."""
-        raise CannotTranslate("this model cannot rerank", "Use another model.")
+        raise CannotTranslate("this model does not support reranking", "Use another model.")
 
     async def count(self, request: ChatRequest, model: str) -> int | None:
         """Returns the provider's token count for a request, or None if unsupported."""
@@ -199,13 +199,13 @@ class RemoteBackend(Backend):
             response.close()
 
     async def open(self, call: Call) -> HttpResponse:
-        """Sends a call and waits for the headers of its stream. Raises UpstreamFailed."""
+        """Opens a streaming response. Raises UpstreamFailed if the request fails."""
         response = await self._post(call)
-        kind = response.headers.get("content-type", "")
-        if kind.startswith(self._adapter.parser.kind):
+        content_type = response.headers.get("content-type", "")
+        if content_type.startswith(self._adapter.parser.kind):
             return response
         try:
-            raise await self._not_a_stream(response, kind)
+            raise await self._not_a_stream(response, content_type)
         finally:
             response.close()
 
@@ -230,14 +230,14 @@ class RemoteBackend(Backend):
         now = datetime.fromtimestamp(self._clock.now() / SECOND, UTC)
         return failure_from_status(response.status, response.headers, body, now)
 
-    async def _not_a_stream(self, response: HttpResponse, kind: str) -> UpstreamFailed:
+    async def _not_a_stream(self, response: HttpResponse, content_type: str) -> UpstreamFailed:
         body = await response.read()
-        if kind.startswith("application/json"):
+        if content_type.startswith("application/json"):
             data = _object(body)
             if data.get("error"):
                 return failure_from_body(data)
         return UpstreamFailed(
-            f"the upstream sent {kind or 'a response without a type'} instead of a stream"
+            f"the upstream sent {content_type or 'an unknown content type'} instead of a stream"
         )
 
 
@@ -322,10 +322,10 @@ def _without_usage(data: bytes) -> bytes:
 
 
 async def _next_chunk(chunks: AsyncIterator[bytes], complete: bool) -> bytes | None:
-    """The next chunk of a stream, None at its end.
+    """Returns the next chunk, or None at the end of the stream.
 
-    Once the answer is complete, only its usage can be missing. An upstream that then disconnects,
-    or stays silent without closing the connection, has not failed.
+    Once the response is ``complete``, only token usage can still arrive, so a disconnect or a brief
+    timeout is treated as the end of the stream rather than a failure.
     """
     if not complete:
         return await anext(chunks, None)
@@ -350,7 +350,7 @@ def _object(body: bytes) -> Json:
 
 
 def _events(reader: StreamReader, name: bytes, data: bytes) -> list[Event]:
-    """The events in one server-sent event. Raises UpstreamFailed."""
+    """Parses a server-sent event into gateway events. Raises UpstreamFailed if it is invalid."""
     try:
         events = list(reader.feed(name, data))
         for event in events:
@@ -361,7 +361,7 @@ def _events(reader: StreamReader, name: bytes, data: bytes) -> list[Event]:
 
 
 def _check_text(event: Event) -> None:
-    """Raises TypeError if an event's text is not a string: every layer relies on it."""
+    """Validates an event's field types and timestamp. Raises TypeError or ValueError."""
     if type(event) is TextDelta:
         text, choice = event.text, event.choice
     else:
@@ -370,20 +370,20 @@ def _check_text(event: Event) -> None:
         text = event.arguments if isinstance(event, ToolDelta) else getattr(event, "text", "")
         choice = getattr(event, "choice", 0)
     if not isinstance(text, str) or not isinstance(choice, int):
-        raise TypeError("the text is not a string")
+        raise TypeError("response text must be a string")
 
 
 def _check_time(seconds: int) -> None:
-    """Raises ValueError for a time that clients could not read."""
+    """Raises ValueError if a Unix timestamp is negative or too large for JSON clients."""
     if not 0 <= seconds <= _MAX_TIMESTAMP_S:
-        raise ValueError("the time is out of range")
+        raise ValueError("timestamp is out of range")
 
 
 def _validate_response(answer: Answer) -> Answer:
     """Validates a complete response's timestamp and text types, and returns the response."""
     _check_time(answer.created_s)
     if not all(isinstance(text_of(part), str) for c in answer.choices for part in c.parts):
-        raise TypeError("the text is not a string")
+        raise TypeError("response text must be a string")
     return answer
 
 

@@ -1,9 +1,9 @@
-"""A minimal HTTP/1.1 client for model servers, with pooled connections.
+"""A minimal HTTP/1.1 client for model servers, with connection pooling.
 
-A request takes 40 µs of CPU time instead of 105 with aiohttp, which would make the gateway a sixth
-slower. The client does not follow redirects, and ignores proxy environment variables. It
-checks addresses after it has resolved a name, so that the name cannot point to a private address
-later. Only this module and ``addresses.py`` use sockets.
+Each request uses 40 µs of CPU time, compared with 105 µs for aiohttp, which would slow the gateway
+by about a sixth. The client does not follow redirects and ignores proxy environment variables. IP
+addresses are checked after resolution to prevent DNS rebinding. Only this module and
+``addresses.py`` use sockets.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from tondo.genai_gateway.errors import UpstreamFailed
 from tondo.genai_gateway.upstreams.addresses import resolve
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
-# Shorter than the default timeout for the first token: a slow target is charged for, an unreachable
-# one is not.
+# Shorter than the default first-token timeout, so that an unreachable target is not mistaken for
+# a slow one. Requests that time out are billed, but connection failures are not.
 _CONNECT_TIMEOUT_S = 5.0
 _IDLE_S = 30.0
 _HIGH_WATER = 1024 * 1024
 
-# Seconds until the first probe and between probes, and the number of unanswered ones that means
-# the peer is dead. Not every system has all of these options.
+# TCP keepalive settings: idle time (s), probe interval (s) and probe count. Some platforms do not
+# support all of these options.
 _KEEP_ALIVE = [
     (getattr(socket, name), value)
     for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3))
@@ -38,7 +38,7 @@ _Origin = tuple[str, str, int]
 
 
 class HttpUpstream:
-    """Sends requests over pooled connections; ``private`` allows addresses of private networks."""
+    """An HTTP client with connection pooling. Set ``private`` to allow private networks."""
 
     def __init__(self, private: bool = False) -> None:
         self._private = private
@@ -48,7 +48,7 @@ class HttpUpstream:
         self._closed = False
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> HttpResponse:
-        """Sends a request and waits for the headers of the response. Raises UpstreamFailed."""
+        """Sends a POST request and waits for the response headers. Raises UpstreamFailed."""
         parts = self._split.get(url)
         if parts is None:
             parts = self._split[url] = urlsplit(url)
@@ -64,7 +64,7 @@ class HttpUpstream:
         return HttpResponse(connection)
 
     async def close(self) -> None:
-        """Closes idle connections at once, and the others when their responses are complete."""
+        """Closes idle connections. Active connections close when their responses finish."""
         self._closed = True
         for connections in self._idle.values():
             for connection in connections:
@@ -72,7 +72,7 @@ class HttpUpstream:
         self._idle = {}
 
     def _take_idle(self, origin: _Origin) -> _Connection | None:
-        """The most recently used connection that is still open."""
+        """Takes the most recently used open connection from the pool, or returns None."""
         idle = self._idle.get(origin)
         while idle:
             connection = idle.pop()
@@ -86,7 +86,7 @@ class HttpUpstream:
         loop = asyncio.get_running_loop()
         context = self._context() if scheme == "https" else None
         name = host if context else None
-        failure: Exception = OSError("it has no address")
+        failure: Exception = OSError("no IP address found for the host")
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
                 for address in await resolve(host, port, self._private):
@@ -125,7 +125,7 @@ class HttpUpstream:
 
 
 class HttpResponse:
-    """A response whose headers have arrived."""
+    """An HTTP response whose body is read on demand."""
 
     def __init__(self, connection: _Connection) -> None:
         self._connection = connection
@@ -133,7 +133,7 @@ class HttpResponse:
         self.headers: Mapping[str, str] = connection.headers
 
     async def read(self) -> bytes:
-        """The whole body. Raises UpstreamFailed if it is truncated or is too long."""
+        """Reads the full body. Raises UpstreamFailed if it is truncated or too large."""
         parts: list[bytes] = []
         size = 0
         async for part in self.chunks():
@@ -147,17 +147,17 @@ class HttpResponse:
         return b"".join(parts)
 
     async def chunks(self) -> AsyncIterator[bytes]:
-        """The body as it arrives. Raises UpstreamFailed if it is truncated."""
+        """Yields body chunks as they arrive. Raises UpstreamFailed if the body is truncated."""
         while (chunk := await self._connection.chunk()) is not None:
             yield chunk
 
     def close(self) -> None:
-        """Closes the connection, unless the body was read to its end."""
+        """Returns the connection to the pool, or closes it if it cannot be reused."""
         self._connection.release()
 
 
 class _Connection(asyncio.Protocol):
-    """One connection, with one request at a time."""
+    """An HTTP/1.1 connection that handles one request at a time."""
 
     def __init__(self, return_to_pool: Callable[[_Connection], None], origin: _Origin) -> None:
         self.origin = origin
@@ -187,11 +187,11 @@ class _Connection(asyncio.Protocol):
         self._transport.write(request)
 
     def usable(self) -> bool:
-        """Whether another request may be sent."""
+        """Returns whether the connection is open and within its idle timeout."""
         return self._is_open() and self._loop.time() - self._idle_since < _IDLE_S
 
     async def chunk(self) -> bytes | None:
-        """The next part of the body, None at its end. Raises UpstreamFailed if it is truncated."""
+        """Returns the next body chunk, or None at the end. Raises UpstreamFailed if truncated."""
         while not self._body:
             if self._complete:
                 self.release()
@@ -218,7 +218,7 @@ class _Connection(asyncio.Protocol):
             self.abort()
 
     def abort(self) -> None:
-        """Closes the connection at once."""
+        """Closes the connection immediately."""
         self._released = True
         if self.head.done() and not self.head.cancelled():
             self.head.exception()
@@ -237,7 +237,7 @@ class _Connection(asyncio.Protocol):
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
     def data_received(self, data: bytes) -> None:
-        """Parses data. Data that belongs to no request closes the connection."""
+        """Parses incoming bytes. Closes the connection if no request is in flight."""
         if self._complete or (self._released and self.head.done()):
             self.abort()
             return
@@ -251,8 +251,8 @@ class _Connection(asyncio.Protocol):
         """Completes a close-delimited response, and fails any other unfinished response."""
         if self._complete:
             return
-        bounded = "content-length" in self.headers or "transfer-encoding" in self.headers
-        if self.head.done() and not bounded and error is None:
+        has_framing = "content-length" in self.headers or "transfer-encoding" in self.headers
+        if self.head.done() and not has_framing and error is None:
             self.on_message_complete()
         elif not self.head.done():
             self._fail("the upstream closed the connection")
@@ -264,13 +264,13 @@ class _Connection(asyncio.Protocol):
         self.headers[name.decode("latin-1").lower()] = value.decode("latin-1")
 
     def on_headers_complete(self) -> None:
-        """Stores the status. The headers of an interim response do not count."""
+        """Stores the status code and wakes the caller, unless this is a 1xx response."""
         self.status = self._parser.get_status_code()
         if self.status >= 200 and not self.head.done():
             self.head.set_result(None)
 
     def on_body(self, data: bytes) -> None:
-        """Stores a part of the body; pauses reading while too much is unread."""
+        """Buffers a body chunk, and pauses reading if the buffer exceeds the high-water mark."""
         self._body.append(data)
         self._size += len(data)
         if self._size > _HIGH_WATER and self._transport is not None:

@@ -1,4 +1,4 @@
-"""Secrets by reference: ``env:NAME`` or ``file:PATH``, never the secret itself."""
+"""Loads provider credentials from ``env:NAME`` and ``file:PATH`` references."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tondo.genai_gateway.errors import ConfigurationError
 
 @dataclass(frozen=True, slots=True)
 class Secret:
-    """A secret whose value appears in no ``repr`` and no error."""
+    """A secret value that is hidden from ``repr`` and redacted from error messages."""
 
     value: str = field(default="", repr=False)
 
@@ -26,7 +26,7 @@ class Authentication(Protocol):
     """Authenticates requests with short-lived credentials."""
 
     async def headers(self, url: str, body: bytes) -> Mapping[str, str]:
-        """The headers for one request. Raises UpstreamFailed without credentials."""
+        """Returns a request's auth headers. Raises UpstreamFailed if credentials are missing."""
         ...
 
     def hide(self, text: str) -> str:
@@ -35,7 +35,11 @@ class Authentication(Protocol):
 
 
 def open_secret(reference: str, environment: Mapping[str, str] = os.environ) -> Secret:
-    """Reads the secret that a reference names, if any. Raises ConfigurationError."""
+    """Loads a secret from an ``env:NAME`` or ``file:PATH`` reference.
+
+    Returns an empty secret if ``reference`` is empty. Raises ConfigurationError if the reference is
+    invalid or the secret cannot be read.
+    """
     if not reference:
         return Secret()
     kind, _, location = reference.partition(":")
@@ -44,7 +48,8 @@ def open_secret(reference: str, environment: Mapping[str, str] = os.environ) -> 
     if kind == "file" and location:
         return Secret(_read_file(Path(location)))
     raise ConfigurationError(
-        "a secret must be given by reference", "Write env:NAME or file:PATH, not the secret."
+        "secrets must be specified by reference",
+        "Use env:NAME or file:PATH instead of the secret's value.",
     )
 
 
@@ -53,7 +58,7 @@ def _read_variable(name: str, environment: Mapping[str, str]) -> str:
     if not value:
         raise ConfigurationError(
             f"the environment variable {name} is not set",
-            f"Export {name} before `tondo llm start`, which passes it on.",
+            f"Export {name} before running `tondo llm start`.",
         )
     return value
 
@@ -62,7 +67,7 @@ def _read_file(path: Path) -> str:
     try:
         value = path.read_text().strip()
     except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or "not text"
+        reason = getattr(error, "strerror", None) or "not a text file"
         raise ConfigurationError(f"the secret file {path} cannot be read: {reason}") from None
     if not value:
         raise ConfigurationError(f"the secret file {path} is empty")

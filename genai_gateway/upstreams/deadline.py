@@ -1,4 +1,4 @@
-"""Timeouts: for a whole exchange, for a part of it, and between the events of a stream."""
+"""Request deadlines and stream idle timeouts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _T = TypeVar("_T")
 
 
 class Deadline:
-    """The deadline of an exchange."""
+    """The overall deadline for a request, including retries."""
 
     def __init__(self, total_s: float) -> None:
         self._loop = asyncio.get_running_loop()
@@ -26,7 +26,7 @@ class Deadline:
         return self.end - self._loop.time()
 
     async def within(self, work: Awaitable[_T], seconds: float, description: str) -> _T:
-        """Awaits the work. Raises UpstreamTimedOut after ``seconds``, or at the deadline."""
+        """Awaits ``work``. Raises UpstreamTimedOut if ``seconds`` or the deadline is exceeded."""
         left_s = self.left_s
         try:
             async with asyncio.timeout(min(seconds, left_s)):
@@ -35,8 +35,12 @@ class Deadline:
             raise self.late(seconds, left_s, description) from None
 
     def late(self, seconds: float, left_s: float, what: str) -> UpstreamTimedOut:
-        """The error for work that took ``seconds``, when the deadline was ``left_s`` away."""
-        # The two are measured a moment apart: if they are equal, the deadline was reached.
+        """Builds the error for an operation that timed out.
+
+        ``seconds`` is the operation's timeout, and ``left_s`` is the time that remained until the
+        deadline when it started. The error is not retryable if the deadline was reached.
+        """
+        # Allow 10 ms of tolerance, because the two values are measured at slightly different times.
         if left_s <= seconds + 0.01:
             what = f"the upstream did not finish within {self._total_s:g} s"
             return UpstreamTimedOut(what, retryable=False)
@@ -61,10 +65,13 @@ class IdleTimeout:
         self._late: UpstreamTimedOut | None = None
 
     async def next(self, stream: Stream) -> list[Event]:
-        """The next events. Raises UpstreamTimedOut, StopAsyncIteration."""
+        """Waits for the stream's next batch of events.
+
+        Raises UpstreamTimedOut on timeout, and StopAsyncIteration at the end of the stream.
+        """
         task = asyncio.current_task()
         assert task is not None
-        cancelled = task.cancelling()
+        prior_cancellations = task.cancelling()
         self._since, self._waiting = self._loop.time(), task
         if self._timer is None:
             self._timer = self._loop.call_at(self._due(), self._on_timer)
@@ -72,7 +79,7 @@ class IdleTimeout:
             return await anext(stream)
         except asyncio.CancelledError:
             # The timer cancelled the task, unless there was another request to cancel it.
-            if self._late is not None and task.uncancel() <= cancelled:
+            if self._late is not None and task.uncancel() <= prior_cancellations:
                 raise self._late from None
             raise
         finally:

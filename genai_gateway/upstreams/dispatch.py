@@ -1,4 +1,4 @@
-"""The innermost layer: calls the targets of a route until one answers, within its timeouts."""
+"""The gateway's innermost layer, which calls upstreams with retries, failover and timeouts."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _Start = TypeVar("_Start", Answer, Started)
 
 @dataclass(frozen=True, slots=True)
 class _TargetReply:
-    """A target's reply: an answer, or a stream that has begun."""
+    """A complete response or an open stream from a target."""
 
     target: Target
     turn: Turn
@@ -70,27 +70,27 @@ class Dispatch:
         self._health = Health(clock)
 
     async def __call__(self, exchange: Exchange) -> Reply:
-        """The reply of the first target that answers. Raises UpstreamFailed, CannotTranslate."""
+        """Returns the first successful response. Raises UpstreamFailed or CannotTranslate."""
         route = exchange.route
-        if any(target.tokenizer for target in route.targets):  # a long text takes seconds
+        if any(target.tokenizer for target in route.targets):  # tokenizing can take seconds
             targets = await asyncio.to_thread(eligible_targets, route, exchange.request)
         else:
             targets = eligible_targets(route, exchange.request)
         deadline = Deadline(route.timeouts.total(exchange.request.stream))
         rng = _conversation_rng(exchange.request) or self._rng
 
-        async def attempt(target: Target, share_s: float) -> _TargetReply:
+        async def attempt(target: Target, timeout_s: float) -> _TargetReply:
             exchange.attempts += 1
             with _track_unpaid(exchange, target):
-                return await self._attempt(exchange, target, deadline, share_s)
+                return await self._attempt(exchange, target, deadline, timeout_s)
 
-        hedged = self._add_hedging(targets, route.hedge_after_s, attempt)
-        served = await self._try_targets(route, targets, hedged, deadline, rng)
-        exchange.served, turn = served.target, served.turn
+        hedged_attempt = self._add_hedging(targets, route.hedge_after_s, attempt)
+        result = await self._try_targets(route, targets, hedged_attempt, deadline, rng)
+        exchange.served, turn = result.target, result.turn
         exchange.ignored, exchange.limits = turn.ignored, turn.limits
-        if isinstance(served.reply, Answer):
-            exchange.usage = served.reply.usage
-        return served.reply
+        if isinstance(result.reply, Answer):
+            exchange.usage = result.reply.usage
+        return result.reply
 
     async def embed(self, exchange: Exchange, request: EmbeddingRequest) -> EmbeddingAnswer:
         """Computes embeddings, with failover. Raises UpstreamFailed or CannotTranslate."""
@@ -108,23 +108,23 @@ class Dispatch:
         self, exchange: Exchange, work: Callable[[Backend, str], Awaitable[_T]]
     ) -> _T:
         route = exchange.route
-        limit = Deadline(route.timeouts.total())
+        deadline = Deadline(route.timeouts.total())
 
-        async def attempt(target: Target, share_s: float) -> tuple[Target, _T]:
+        async def attempt(target: Target, timeout_s: float) -> tuple[Target, _T]:
             exchange.attempts += 1
-            working = work(self._backends[target.provider], target.model)
+            call = work(self._backends[target.provider], target.model)
             with _track_unpaid(exchange, target):
-                return target, await limit.within(working, share_s, "for the full response")
+                return target, await deadline.within(call, timeout_s, "for the full response")
 
-        exchange.served, answer = await self._try_targets(route, route.targets, attempt, limit)
+        exchange.served, answer = await self._try_targets(route, route.targets, attempt, deadline)
         return answer
 
     async def count(self, route: Route, request: ChatRequest) -> int:
         """Counts tokens with the first target's provider or tokenizer, or estimates them."""
         target = route.targets[0]
-        backend, limit = self._backends[target.provider], Deadline(route.timeouts.first_token_s)
+        backend, deadline = self._backends[target.provider], Deadline(route.timeouts.first_token_s)
         work = backend.count(request, target.model)
-        tokens = await limit.within(work, limit.left_s, "for a token count")
+        tokens = await deadline.within(work, deadline.left_s, "for a token count")
         if tokens is None:
             return await asyncio.to_thread(estimated_tokens, request, target.tokenizer)
         return tokens
@@ -143,29 +143,29 @@ class Dispatch:
         request that fails on every target is itself at fault, and must not affect routing for other
         callers.
         """
-        tries, failed = _RetryState(self._clock, route, deadline), list[Target]()
-        while ready := await tries.ready(targets):
+        retries, failed_targets = _RetryState(self._clock, route, deadline), list[Target]()
+        while ready := await retries.ready(targets):
             target = order(ready, self._health, rng or self._rng)[0]
             try:
-                result = await attempt(target, tries.share_s(ready))
+                result = await attempt(target, retries.share_s(ready))
             except CannotTranslate as refusal:
-                tries.exclude(target, refusal)
+                retries.exclude(target, refusal)
             except UpstreamFailed as failure:
-                is_suspect = failure.upstream_status not in _BAD_REQUEST_STATUSES
-                if is_suspect and failure.retry_after_s:  # the provider itself asks for a pause
+                is_target_fault = failure.upstream_status not in _BAD_REQUEST_STATUSES
+                if is_target_fault and failure.retry_after_s:  # honor Retry-After
                     self._health.bad(target, failure.retry_after_s)
-                elif is_suspect:
-                    failed.append(target)
-                tries.record_failure(target, failure)
+                elif is_target_fault:
+                    failed_targets.append(target)
+                retries.record_failure(target, failure)
             else:
-                for other in failed:
+                for other in failed_targets:
                     self._health.bad(other)
                 self._health.good(target)
                 return result
-        if any(not tries.calls[t.name] and t.name not in tries.never for t in targets):
-            for other in failed:
+        if any(not retries.calls[t.name] and t.name not in retries.never for t in targets):
+            for other in failed_targets:
                 self._health.bad(other)
-        raise tries.final_error()
+        raise retries.final_error()
 
     def _add_hedging(
         self,
@@ -173,45 +173,51 @@ class Dispatch:
         after_s: float,
         attempt: Callable[[Target, float], Awaitable[_TargetReply]],
     ) -> Callable[[Target, float], Awaitable[_TargetReply]]:
-        """Calls a second target if the first one is slow, and takes the first reply."""
+        """Wraps ``attempt`` to send a hedged request to a second target after ``after_s``."""
         if after_s <= 0 or len(targets) < 2:
             return attempt
 
-        def second(target: Target) -> Target:
+        def pick_backup(target: Target) -> Target:
             others = [other for other in targets if other != target]
             return order(others, self._health, self._rng)[0]
 
-        return lambda target, share_s: race_with_delay(
-            lambda: attempt(target, share_s),
-            lambda: attempt(second(target), share_s),
+        return lambda target, timeout_s: race_with_delay(
+            lambda: attempt(target, timeout_s),
+            lambda: attempt(pick_backup(target), timeout_s),
             after_s,
             _drop,
         )
 
     async def _attempt(
-        self, exchange: Exchange, target: Target, limit: Deadline, share_s: float
+        self, exchange: Exchange, target: Target, deadline: Deadline, timeout_s: float
     ) -> _TargetReply:
         turn = self._backends[target.provider].turn(exchange.request, target.model)
         timeouts = exchange.route.timeouts
         if not exchange.request.stream:
-            answer = await limit.within(turn.answer(), share_s, "for the full response")
+            answer = await deadline.within(turn.answer(), timeout_s, "for the full response")
             check_answer(answer, exchange.request)
             return _TargetReply(target, turn, _fill_metadata(answer, target, exchange, self._clock))
         stream = turn.events()
-        first = IdleTimeout(timeouts.first_token_s, limit, "for its first token")
-        later = IdleTimeout(timeouts.between_tokens_s, limit, "for its next token")
+        first_token_timeout = IdleTimeout(timeouts.first_token_s, deadline, "for its first token")
+        next_token_timeout = IdleTimeout(timeouts.between_tokens_s, deadline, "for its next token")
         # When hedging, only a token shows which target is faster.
         relay_after_s = math.inf if exchange.route.hedge_after_s > 0 else RELAY_AFTER_S
         try:
-            head = await _head(stream, first, relay_after_s)
+            head = await _head(stream, first_token_timeout, relay_after_s)
             check_stream_start(head, exchange.request)
         except BaseException:
-            first.close()
+            first_token_timeout.close()
             await _close(stream)
             raise
-        name = partial(_fill_metadata, target=target, exchange=exchange, clock=self._clock)
+        fill_metadata = partial(_fill_metadata, target=target, exchange=exchange, clock=self._clock)
         check = partial(check_stream_start, request=exchange.request)
-        return _TargetReply(target, turn, _RelayStream(head, stream, first, later, name, check))
+        return _TargetReply(
+            target,
+            turn,
+            _RelayStream(
+                head, stream, first_token_timeout, next_token_timeout, fill_metadata, check
+            ),
+        )
 
 
 @dataclass(slots=True)
@@ -243,7 +249,7 @@ class _RetryState:
             return []
         if wait_s > 0:
             await self.clock.wait(wait_s)
-        # Timers can fire early: what was waited for is ready, whatever the clock says.
+        # Timers can fire early, so treat the earliest retry time as reached.
         now = max(earliest, self.clock.now())
         ready = [t for t in candidates if self.not_before.get(t.name, 0) <= now]
         min_calls = min(self.calls[target.name] for target in ready)
@@ -256,41 +262,45 @@ class _RetryState:
         """
         return self.limit.left_s / len(ready)
 
-    def exclude(self, target: Target, refusal: CannotTranslate) -> None:
+    def exclude(self, target: Target, error: CannotTranslate) -> None:
         """Excludes a target whose schema cannot express the request."""
         self.never.add(target.name)
-        self.last = self.last or refusal
+        self.last = self.last or error
 
     def record_failure(self, target: Target, failure: UpstreamFailed) -> None:
-        """Notes a failure. Raises it at once if the request itself is at fault.
+        """Records a failed attempt and sets the target's backoff.
 
-        A conversation that is too long for one target may fit into the context of another.
+        Re-raises the failure if the request is invalid. Context length errors are exempt, because
+        another target may have a larger context window.
         """
         backoff_s = self.route.retries.backoff_s * 2 ** self.calls[target.name]
         self.calls[target.name] += 1
         self.last = failure
-        is_wrong = failure.upstream_status in _BAD_REQUEST_STATUSES and not failure.retryable
-        if is_wrong and failure.details.error.get("code") != TOO_LONG:
+        is_bad_request = failure.upstream_status in _BAD_REQUEST_STATUSES and not failure.retryable
+        if is_bad_request and failure.details.error.get("code") != TOO_LONG:
             raise failure
-        # A target that was too slow may still be working on the answer, and will bill for it.
+        # Do not retry after a timeout: the target may still be generating, and would bill twice.
         if not failure.retryable or isinstance(failure, UpstreamTimedOut):
             self.never.add(target.name)
         wait_s = max(failure.retry_after_s, backoff_s)
         self.not_before[target.name] = self.clock.now() + round(wait_s * SECOND)
 
     def final_error(self) -> GatewayError:
-        """The error if no target answered: the last failure, and the number of attempts."""
-        last = self.last
-        if last is None:
-            return UpstreamFailed(f"no target of {self.route.name} could be called in time")
-        if isinstance(last, UpstreamFailed) and self.calls.total() > 1:
-            message, *rest = last.args
-            return type(last)(f"{message} (after {self.calls.total()} attempts)", *rest)
-        return last
+        """Returns the last error, with the attempt count, after all targets have failed."""
+        last_error = self.last
+        if last_error is None:
+            return UpstreamFailed(f"timed out before any target for {self.route.name} was tried")
+        if isinstance(last_error, UpstreamFailed) and self.calls.total() > 1:
+            message, *rest = last_error.args
+            return type(last_error)(f"{message} (after {self.calls.total()} attempts)", *rest)
+        return last_error
 
 
 def _conversation_rng(request: ChatRequest) -> random.Random | None:
-    """Returns an RNG seeded by the conversation's start, so turns hit the same prompt cache."""
+    """Returns an RNG seeded with a conversation's opening messages, or None on the first turn.
+
+    This routes follow-up turns to the same target, so that they hit its prompt cache.
+    """
     roles = [message.role for message in request.messages]
     if "assistant" not in roles:
         return None
@@ -334,25 +344,24 @@ def _is_content_or_finish(event: Event) -> bool:
 class _RelayStream:
     """Relays buffered events to the client, then the rest of the stream with timeouts.
 
-    ``first`` is the timeout before the first token and ``later`` applies after it. ``name`` fills
-    in the start event, and ``check`` rejects an empty response. This is not a generator, because
-    closing an unstarted generator would not close the inner stream.
+    ``fill_metadata`` completes the start event, and ``check`` rejects an empty response. This is
+    not a generator, because closing an unstarted generator would not close the inner stream.
     """
 
     def __init__(
         self,
         head: list[Event],
         stream: Stream,
-        first: IdleTimeout,
-        later: IdleTimeout,
-        name: Callable[[Started], Started],
+        first_token_timeout: IdleTimeout,
+        next_token_timeout: IdleTimeout,
+        fill_metadata: Callable[[Started], Started],
         check: Callable[[list[Event]], None],
     ) -> None:
         self._head: list[Event] | None = head
         self._stream = stream
-        self._first = first
-        self._later = later
-        self._name = name
+        self._first = first_token_timeout
+        self._later = next_token_timeout
+        self._name = fill_metadata
         self._check = check
         self._named = False
         self._has_content = False
@@ -366,7 +375,7 @@ class _RelayStream:
         return self._handle_start(await self._next_initial_events())
 
     async def _next_initial_events(self) -> list[Event]:
-        """The next events before the first token."""
+        """Returns the buffered events, or reads more using the first-token timeout."""
         if self._head is not None:
             head, self._head = self._head, None
             return head
@@ -397,7 +406,7 @@ class _RelayStream:
 
 
 def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clock) -> _Start:
-    """Adds an id, a model and a time to an answer or its start, if the provider sent none."""
+    """Fills in a missing ID, model name or timestamp on a response or start event."""
     if start.id and start.model and start.created_s:
         return start
     return replace(
@@ -408,9 +417,9 @@ def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clo
     )
 
 
-async def _drop(served: _TargetReply) -> None:
-    if not isinstance(served.reply, Answer):
-        await _close(served.reply)
+async def _drop(result: _TargetReply) -> None:
+    if not isinstance(result.reply, Answer):
+        await _close(result.reply)
 
 
 async def _close(stream: Stream) -> None:
@@ -444,7 +453,7 @@ async def race_with_delay(
 
 
 async def _winner(tasks: list[asyncio.Future[_T]]) -> asyncio.Future[_T]:
-    """The first task that succeeds; the first task of all if none does."""
+    """Returns the first task to succeed, or ``tasks[0]`` if they all fail."""
     pending: set[asyncio.Future[_T]] = set(tasks)
     while pending:
         done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)

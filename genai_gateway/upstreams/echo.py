@@ -1,4 +1,4 @@
-"""A test provider without a server, which repeats its input."""
+"""An in-process test provider that echoes its input."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ PREFACE = "This is the echo model; it understands nothing. You said: "
 
 
 class EchoBackend(Backend):
-    """Answers a turn with its last message; calls a tool only if the request forces a call.
+    """A deterministic backend that echoes the request's last message.
 
-    The same request always gets the same answer. There are no embeddings.
+    It calls a tool only if ``tool_choice`` requires one. Embeddings are not supported.
     """
 
     def __init__(self, clock: Clock, delay_s: float = 0.0) -> None:
@@ -44,7 +44,7 @@ class EchoBackend(Backend):
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         raise CannotTranslate(
-            "the echo model has no embeddings", "Use an embedding model.", "model"
+            "the echo model does not support embeddings", "Use an embedding model.", "model"
         )
 
 
@@ -59,12 +59,12 @@ class EchoTurn(Turn):
 
     async def answer(self) -> Answer:
         request = self._request
-        part, tools = _part(request)
+        part, is_tool_call = _part(request)
         words = part.text.split(" ") if isinstance(part, Text) else [""]
         limit = len(words) if request.max_tokens is None else request.max_tokens
         if limit < len(words):
             part = Text(" ".join(words[:limit]))
-        stop: StopReason = "tools" if tools else "length" if limit < len(words) else "stop"
+        stop: StopReason = "tools" if is_tool_call else "length" if limit < len(words) else "stop"
         return Answer(
             id=f"echo-{_digest(_last_text(request))}",
             model=self._model,
@@ -111,12 +111,12 @@ def _last_text(request: ChatRequest) -> str:
 def _pieces(event: Event) -> list[Event]:
     if isinstance(event, TextDelta):
         words = event.text.split(" ")
-        spaced = [words[0], *(f" {word}" for word in words[1:])]
-        return [TextDelta(word, event.choice) for word in spaced]
+        chunks = [words[0], *(f" {word}" for word in words[1:])]
+        return [TextDelta(word, event.choice) for word in chunks]
     if isinstance(event, ToolDelta):
         text = event.arguments
-        cuts = range(0, len(text), 8)
-        return [ToolDelta(event.index, text[n : n + 8], event.choice) for n in cuts]
+        offsets = range(0, len(text), 8)
+        return [ToolDelta(event.index, text[n : n + 8], event.choice) for n in offsets]
     return [event]
 
 

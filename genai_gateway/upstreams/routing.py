@@ -1,4 +1,4 @@
-"""The targets that serve a public model name, and the order in which they are called."""
+"""Routes public model names to upstream targets by capability, priority, weight and health."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Retries:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One model of one provider. ``lacks`` names what it does not support (images, tools, …)."""
+    """An upstream provider and model. ``lacks`` lists unsupported capabilities, such as tools."""
 
     provider: str
     model: str
@@ -63,15 +63,15 @@ class Target:
 
     @property
     def name(self) -> str:
-        """Provider and model, as in headers and metrics."""
+        """The ``PROVIDER/MODEL`` identifier used in headers and metrics."""
         return f"{self.provider}/{self.model}"
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """The targets and settings of a public model name.
+    """The upstream targets and settings for a public model name.
 
-    ``cache_by`` says when a cached answer is reused: for the same ``words`` or ``wording``.
+    ``cache_by`` selects how requests are matched to cached responses: ``words`` or ``wording``.
     """
 
     name: str
@@ -95,7 +95,10 @@ class _TargetState:
 
 @dataclass(slots=True)
 class Health:
-    """Pauses targets that fail. A new pause never shortens the current one."""
+    """A circuit breaker that puts failing targets into cooldown.
+
+    A new cooldown never shortens one that is already in effect.
+    """
 
     clock: Clock
     _states: dict[str, _TargetState] = field(default_factory=dict)
@@ -105,7 +108,11 @@ class Health:
         self._states.pop(target.name, None)
 
     def bad(self, target: Target, wait_s: float = 0.0) -> None:
-        """Notes a failure; the target pauses after three in a row, or for ``wait_s``."""
+        """Records a failed call to a target.
+
+        Three consecutive failures start a cooldown, which doubles each time up to a limit. A
+        positive ``wait_s`` immediately starts a cooldown of at least that many seconds.
+        """
         state = self._states.setdefault(target.name, _TargetState())
         state.failures += 1
         cooldown_s = wait_s
@@ -117,13 +124,17 @@ class Health:
             state.until = max(state.until, self.clock.now() + round(cooldown_s * SECOND))
 
     def paused_until(self, target: Target) -> int:
-        """When the target's pause ends; 0 if it has none."""
+        """Returns when a target's cooldown ends (UTC µs), or 0 if it is not in cooldown."""
         state = self._states.get(target.name)
         return state.until if state and state.until > self.clock.now() else 0
 
 
 def order(targets: Sequence[Target], health: Health, rng: random.Random) -> list[Target]:
-    """The targets in the order of calls: by priority, then random by weight; paused ones last."""
+    """Returns the targets in the order in which to try them.
+
+    Targets are sorted by priority, with ties broken by a weighted shuffle. Targets in cooldown come
+    last.
+    """
     if len(targets) == 1:
         return list(targets)
     ordered: list[Target] = []
@@ -138,22 +149,22 @@ def _sampling_key(target: Target, rng: random.Random) -> float:
 
 
 def eligible_targets(route: Route, request: ChatRequest) -> tuple[Target, ...]:
-    """The targets that can process a request. Raises CannotTranslate if there are none."""
+    """Returns the targets that can handle a request. Raises CannotTranslate if none can."""
     if not any(target.lacks or target.context_tokens for target in route.targets):
         return route.targets
     # Only text is counted: the tokens of media are a guess, which must not exclude a target.
     tokenizers = {target.tokenizer for target in route.targets if target.context_tokens}
-    needs, tokens = (
+    capabilities, tokens = (
         required_capabilities(request),
         {name: estimate_text_tokens(request, name) for name in tokenizers},
     )
-    eligible = tuple(t for t in route.targets if not (t.lacks & needs) and _fits(t, tokens))
+    eligible = tuple(t for t in route.targets if not (t.lacks & capabilities) and _fits(t, tokens))
     if eligible:
         return eligible
-    lacking = frozenset.union(*(target.lacks for target in route.targets)) & needs
-    if lacking:
+    unsupported = frozenset.union(*(target.lacks for target in route.targets)) & capabilities
+    if unsupported:
         raise CannotTranslate(
-            f"no target of {route.name} supports {', '.join(sorted(lacking))}",
+            f"no target of {route.name} supports {', '.join(sorted(unsupported))}",
             "Change the request, or use another model.",
         )
     min_tokens = min(tokens.values())
@@ -166,14 +177,14 @@ def eligible_targets(route: Route, request: ChatRequest) -> tuple[Target, ...]:
 
 def required_capabilities(request: ChatRequest) -> frozenset[str]:
     """Returns the required capabilities: images, audios, documents, tools, schema or choices."""
-    needs = {f"{part.kind}s" for part in request.parts() if isinstance(part, Media)}
+    capabilities = {f"{part.kind}s" for part in request.parts() if isinstance(part, Media)}
     if any(isinstance(tool, Tool) for tool in request.tools):
-        needs.add("tools")
+        capabilities.add("tools")
     if request.output is not None and request.output.kind == "schema":
-        needs.add("schema")
+        capabilities.add("schema")
     if request.choices > 1:
-        needs.add("choices")
-    return frozenset(needs)
+        capabilities.add("choices")
+    return frozenset(capabilities)
 
 
 def _fits(target: Target, tokens: Mapping[str, int]) -> bool:
