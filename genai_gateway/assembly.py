@@ -1,4 +1,4 @@
-"""Builds the gateway. The order of its layers is defined here."""
+"""Assembles the gateway from its configuration and defines the order of its layers."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ class GatewayParts:
 
 
 def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
-    """Builds a gateway that is ready to serve. Raises ConfigurationError."""
+    """Builds the gateway's ASGI application.
+
+    Raises ConfigurationError if a provider, secret or tokenizer cannot be set up.
+    """
     clock = parts.clock
     upstreams = {private: HttpUpstream(private) for private in (False, True)}
     backends = {
@@ -64,23 +67,25 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
                 open_tokenizer(target.tokenizer)
     allowance = Allowance(parts.ledger, parts.replica, clock)
     dispatch = Dispatch(backends, clock)
-    cached = CacheLayer(dispatch, MemoryCache(clock), clock)
-    guarded = GuardrailLayer(cached, config.policies, cached.forget)
+    cache_layer = CacheLayer(dispatch, MemoryCache(clock), clock)
+    guardrail_layer = GuardrailLayer(cache_layer, config.policies, cache_layer.forget)
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
     prices = PriceTable(config.prices, urls)
-    metered = MeteringLayer(guarded, allowance, prices.price, config.projects)
-    handler = RecordingLayer(metered, parts.recorders, clock)
-    reporting = _BackgroundTasks(allowance, parts, handler)
+    metering_layer = MeteringLayer(guardrail_layer, allowance, prices.price, config.projects)
+    handler = RecordingLayer(metering_layer, parts.recorders, clock)
+    background = _BackgroundTasks(allowance, parts, handler)
 
     async def close() -> None:
-        await reporting.stop()
+        await background.stop()
         for upstream in upstreams.values():
             await upstream.close()
 
     prompts = _prompts(config, parts.prompts, upstreams)
-    gateway = Gateway(config.routes, handler, dispatch, clock, guarded, metered, prompts)
+    gateway = Gateway(
+        config.routes, handler, dispatch, clock, guardrail_layer, metering_layer, prompts
+    )
     return GatewayApp(
-        gateway, parts.doorkeeper, config.max_body_bytes, begin=reporting.start, close=close
+        gateway, parts.doorkeeper, config.max_body_bytes, begin=background.start, close=close
     )
 
 
@@ -98,22 +103,24 @@ def _prompts(
 
 
 class _BackgroundTasks:
-    """The background tasks: reports to the ledger, and callbacks that run every second."""
+    """Reports usage to the ledger and runs periodic callbacks in the background."""
 
-    def __init__(self, allowance: Allowance, parts: GatewayParts, recorded: RecordingLayer) -> None:
+    def __init__(
+        self, allowance: Allowance, parts: GatewayParts, recording: RecordingLayer
+    ) -> None:
         self._allowance = allowance
-        self._recorded = recorded
+        self._recorded = recording
         self._parts = parts
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Starts the tasks, unless they run already. Needs a running event loop."""
+        """Starts the tasks if they are not already running. Requires a running event loop."""
         if not self._tasks:
-            work = (self._allowance.run(), self._every_second())
-            self._tasks = [asyncio.create_task(each) for each in work]
+            coroutines = (self._allowance.run(), self._every_second())
+            self._tasks = [asyncio.create_task(each) for each in coroutines]
 
     async def stop(self) -> None:
-        """Stops the tasks, and returns unused blocks to the ledger."""
+        """Stops the tasks, flushes pending records and releases unused quota to the ledger."""
         if not self._tasks:
             return
         for task in self._tasks:

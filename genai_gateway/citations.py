@@ -15,7 +15,7 @@ _FIELDS = ("annotations", "citations")
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A page that a text cites, from character ``start`` to ``end``."""
+    """A citation of a web page, attached to the character range [start, end)."""
 
     url: str
     title: str
@@ -43,7 +43,7 @@ class Page:
 
 
 def pages_in(extra: Extra, length: int) -> Iterator[Page]:
-    """Yields the pages cited in a text part's extra fields. ``length`` is the text's length."""
+    """Yields the web citations in a text part's extra fields. ``length`` is the text length."""
     for data in _object_list(extra, "citations"):
         if url := data.get("url") or data.get("source"):
             yield Page(str(url), str(data.get("title") or ""), 0, length)

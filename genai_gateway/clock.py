@@ -11,14 +11,14 @@ MINUTE = 60 * SECOND
 
 
 class Clock(Protocol):
-    """Reads the time and waits."""
+    """An interface for reading the current time and sleeping."""
 
     def now(self) -> int:
-        """Microseconds since 1970, UTC."""
+        """Returns the current time in microseconds since the Unix epoch."""
         ...
 
     async def wait(self, seconds: float) -> None:
-        """Waits for a number of seconds."""
+        """Sleeps for ``seconds``."""
         ...
 
 
@@ -30,13 +30,13 @@ class SystemClock(Clock):
 
     async def wait(self, seconds: float) -> None:
         # Loop, because timers can fire a millisecond early.
-        end = time.monotonic() + seconds
-        while (left := end - time.monotonic()) > 0:
-            await asyncio.sleep(left)
+        deadline = time.monotonic() + seconds
+        while (remaining := deadline - time.monotonic()) > 0:
+            await asyncio.sleep(remaining)
 
 
 class ManualClock(Clock):
-    """A clock for tests, which only ``wait`` and ``advance`` move."""
+    """A fake clock for tests. Time passes only when ``wait`` or ``advance`` is called."""
 
     def __init__(self, start: int = 1_700_000_000 * SECOND) -> None:
         self.time = start
@@ -46,7 +46,7 @@ class ManualClock(Clock):
         return self.time
 
     async def wait(self, seconds: float) -> None:
-        """Advances the clock at once, and yields to the event loop."""
+        """Advances the clock without sleeping, then yields to the event loop."""
         self.waits.append(seconds)
         self.advance(seconds)
         await asyncio.sleep(0)

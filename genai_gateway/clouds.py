@@ -1,6 +1,6 @@
 """Authentication with AWS, Azure and Google Cloud.
 
-Each cloud's library finds the credentials, and is imported only if a provider needs it.
+Credentials are discovered by each cloud's SDK, which is imported only when needed.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def open_authentication(
 ) -> Authentication | None:
     """Returns a provider's cloud authentication, or None if it uses a plain API key header.
 
-    Raises ConfigurationError, or ImportError without the cloud's library.
+    Raises ConfigurationError for invalid settings, or ImportError if the cloud SDK is missing.
     """
     if provider.auth == "google":
         return Tokens(_google_tokens(secret), clock)
@@ -54,16 +54,16 @@ def open_authentication(
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """The headers that authenticate requests until ``expires``, in microseconds since 1970."""
+    """Authentication headers and their expiry time, in microseconds since the Unix epoch."""
 
     headers: Mapping[str, str] = field(repr=False)
     expires: int
 
 
 class Tokens(Authentication):
-    """Authenticates requests with the tokens that ``fetch`` returns.
+    """Authenticates requests with access tokens obtained from ``fetch``.
 
-    They are fetched in a thread, and renewed while the old one is still valid.
+    Tokens are refreshed in a background thread shortly before they expire.
     """
 
     def __init__(self, fetch: Callable[[], Token], clock: Clock) -> None:
@@ -86,8 +86,8 @@ class Tokens(Authentication):
         token = self._token.headers.get("authorization", "").removeprefix("Bearer ")
         return Secret(token).hide(text)
 
-    def _expires_within(self, time: int) -> bool:
-        return self._token.expires - self._clock.now() < time
+    def _expires_within(self, margin: int) -> bool:
+        return self._token.expires - self._clock.now() < margin
 
     async def _renew(self) -> UpstreamFailed | None:
         """Fetches a token. Errors are returned, not raised, as the task may not be awaited."""
@@ -105,7 +105,7 @@ def _no_credentials(reason: Exception) -> UpstreamFailed:
     _log.error("no credentials for a provider: %s: %s", type(reason).__name__, reason)
     return UpstreamFailed(
         "the gateway has no valid credentials for the upstream",
-        "Ask the operator to read the gateway's log.",
+        "Ask the operator to check the gateway's log.",
         retryable=False,
     )
 
@@ -147,10 +147,10 @@ def _google_tokens(key: Secret) -> Callable[[], Token]:
 
 
 def _entra_tokens(base_url: str) -> Callable[[], Token]:
-    """Returns a function that fetches Entra ID tokens for a client, workload or managed identity.
+    """Returns a function that fetches Entra ID access tokens.
 
-    The variables of Azure's library decide which: ``AZURE_CLIENT_ID``, ``AZURE_TENANT_ID`` and
-    ``AZURE_CLIENT_SECRET``, or ``AZURE_FEDERATED_TOKEN_FILE``.
+    Uses workload identity if ``AZURE_FEDERATED_TOKEN_FILE`` is set, client credentials from the
+    environment if ``AZURE_TENANT_ID`` is set, and managed identity otherwise.
     """
     from azure import identity
 
@@ -178,10 +178,10 @@ def _entra_tokens(base_url: str) -> Callable[[], Token]:
 
 
 class _SigV4Authentication(Authentication):
-    """Signs requests for Amazon Bedrock (SigV4) with the credentials that AWS's library renews.
+    """Signs Amazon Bedrock requests with SigV4.
 
-    These are ``AWS_ACCESS_KEY_ID`` and ``AWS_SECRET_ACCESS_KEY``, a profile, or a role. Raises
-    ConfigurationError if the region is unknown.
+    botocore loads and refreshes the credentials, from environment variables, a profile or an IAM
+    role. Raises ConfigurationError if the region cannot be determined.
     """
 
     def __init__(self, base_url: str) -> None:
@@ -206,7 +206,7 @@ class _SigV4Authentication(Authentication):
         return dict(request.headers.items())
 
     def hide(self, text: str) -> str:
-        # AWS quotes the session's token if a signature is wrong.
+        # AWS echoes the session token in signature mismatch errors.
         return self._token.hide(text)
 
     def _keys(self) -> Any:
@@ -229,5 +229,5 @@ def _bedrock_service_and_region(host: str) -> tuple[str, str]:
         return "bedrock", region
     raise ConfigurationError(
         f"the AWS region of {host} is unknown",
-        "Set AWS_REGION, or use an address such as bedrock-runtime.us-east-1.amazonaws.com.",
+        "Set AWS_REGION, or use a hostname such as bedrock-runtime.us-east-1.amazonaws.com.",
     )

@@ -1,6 +1,6 @@
 """The gateway's configuration: providers, models, policies, prices and limits.
 
-It is read from the data of a YAML or JSON file. An unknown setting is an error.
+The configuration comes from a YAML or JSON file. Unknown settings are rejected.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ _CAPABILITIES = frozenset({"audios", "choices", "documents", "images", "schema",
 
 @dataclass(frozen=True, slots=True)
 class ProviderConfig:
-    """One provider: its schema, its address and a reference to its secret.
+    """A provider's API schema, base URL and credential settings.
 
-    ``auth`` names the cloud whose authentication scheme it uses, if any.
+    ``secret`` is a reference to the secret, not its value. ``auth`` optionally selects cloud
+    authentication: ``aws``, ``azure`` or ``google``.
     """
 
     name: str
@@ -49,7 +50,7 @@ class ProviderConfig:
 
 @dataclass(frozen=True, slots=True)
 class FeaturesConfig:
-    """The prediction service that supplies features for prompts, and the key for it."""
+    """Connection settings for the prediction service that supplies features to prompts."""
 
     base_url: str
     secret: str = ""
@@ -58,7 +59,7 @@ class FeaturesConfig:
 
 @dataclass(frozen=True, slots=True)
 class GatewayConfig:
-    """The whole configuration."""
+    """The top-level gateway configuration."""
 
     providers: tuple[ProviderConfig, ...]
     routes: Mapping[str, Route]
@@ -73,7 +74,7 @@ class GatewayConfig:
 
 
 def read_config(data: Any) -> GatewayConfig:
-    """Reads a configuration. Raises ConfigurationError, which names the wrong setting."""
+    """Parses and validates a gateway configuration. Raises ConfigurationError if invalid."""
     try:
         return _read(Fields(data, "the gateway's configuration"))
     except BadRequest as error:
@@ -217,7 +218,7 @@ def _project(fields: Fields) -> ProjectLimits:
 def _reject_unknown(fields: Fields) -> None:
     for name in fields.rest():
         path = fields.place(name)
-        raise ConfigurationError(f"{path} is not a setting", "Remove it, or correct its name.")
+        raise ConfigurationError(f"{path} is not a setting", "Check the spelling or remove it.")
 
 
 def _check_references(config: GatewayConfig) -> None:
@@ -232,7 +233,7 @@ def _check_references(config: GatewayConfig) -> None:
     for name in config.prices:
         if name not in providers and not any(fnmatchcase(name, model) for model in models):
             valid_names = ", ".join(sorted(providers | models))
-            _log.warning("prices.%s is not used: it names none of %s", name, valid_names)
+            _log.warning("prices.%s is not used: it matches none of %s", name, valid_names)
 
 
 def _undefined_error(

@@ -1,4 +1,4 @@
-"""A small embedding model that runs in the gateway's own process: all-MiniLM-L6-v2."""
+"""In-process text embeddings with the all-MiniLM-L6-v2 model."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ _DIGESTS = {
 DOWNLOAD = f"hf download {_REPOSITORY} {' '.join(_DIGESTS)} --revision {_REVISION} --local-dir"
 """The command that downloads the model. Append the destination folder."""
 _HINT = (
-    f"Run `{DOWNLOAD} FOLDER` where Hugging Face can be reached, and set `minilm_folder: FOLDER`"
-    " in gateway.yaml."
+    f"Run `{DOWNLOAD} FOLDER` on a machine with access to Hugging Face, then set"
+    " `minilm_folder: FOLDER` in gateway.yaml."
 )
 DIMENSIONS = 384
 _MAX_CHUNK_TOKENS, _MAX_TOKENS = 256, 8192
@@ -61,13 +61,13 @@ def _download(name: str) -> Path:
 
     try:
         return Path(hf_hub_download(_REPOSITORY, name, revision=_REVISION))
-    except Exception as error:  # the client lets errors from several libraries through
+    except Exception as error:  # the client propagates errors from several libraries
         reason = str(error).partition("\n")[0] or type(error).__name__
         raise ConfigurationError(f"{NAME} cannot be downloaded: {reason}", _HINT) from error
 
 
 class MiniLm:
-    """The model, 90 MB of weights, from a folder or else from Hugging Face."""
+    """The all-MiniLM-L6-v2 model (90 MB), loaded from ``folder`` or from Hugging Face."""
 
     def __init__(self, folder: str = "") -> None:
         import onnxruntime
@@ -78,7 +78,7 @@ class MiniLm:
         self._tokenizer = BertWordPieceTokenizer({word: n for n, word in enumerate(words)})
         self._begin, self._end = words.index("[CLS]"), words.index("[SEP]")
         options = onnxruntime.SessionOptions()
-        # More threads would busy-wait and take the event loop's core.
+        # More threads would busy-wait and compete with the event loop for CPU.
         options.intra_op_num_threads = 1
         self._session = onnxruntime.InferenceSession(
             read_file(MODEL, folder), options, providers=["CPUExecutionProvider"]
@@ -91,29 +91,31 @@ class MiniLm:
 
     def accepts_tokens(self, tokens: Sequence[int]) -> bool:
         """Checks that token IDs are in the vocabulary and have the start and end markers."""
-        ends = len(tokens) > 1 and (tokens[0], tokens[-1]) == (self._begin, self._end)
-        return ends and all(0 <= token < self.vocabulary for token in tokens)
+        has_markers = len(tokens) > 1 and (tokens[0], tokens[-1]) == (self._begin, self._end)
+        return has_markers and all(0 <= token < self.vocabulary for token in tokens)
 
     def embed(self, tokens: Sequence[int]) -> Array:
-        """The embedding of a text: 384 float32 numbers, a vector of length 1.
+        """Returns the L2-normalized, 384-dimensional float32 embedding of a token sequence.
 
         Long input is split into chunks, whose embeddings are averaged, weighted by length.
         """
         if len(tokens) <= _MAX_CHUNK_TOKENS:
             return self._embed(tokens)
-        size, inner = _MAX_CHUNK_TOKENS - 2, tokens[1:-1]
-        parts = [inner[start : start + size] for start in range(0, len(inner), size)]
-        vectors = [self._embed([self._begin, *part, self._end]) * len(part) for part in parts]
+        chunk_size, content = _MAX_CHUNK_TOKENS - 2, tokens[1:-1]
+        chunks = [
+            content[start : start + chunk_size] for start in range(0, len(content), chunk_size)
+        ]
+        vectors = [self._embed([self._begin, *chunk, self._end]) * len(chunk) for chunk in chunks]
         mean = np.sum(vectors, axis=0)
         unit: Array = mean / np.linalg.norm(mean)
         return unit
 
     def _embed(self, tokens: Sequence[int]) -> Array:
-        numbers = np.array([tokens], np.int64)
+        input_ids = np.array([tokens], np.int64)
         inputs = {
-            "input_ids": numbers,
-            "attention_mask": np.ones_like(numbers),
-            "token_type_ids": np.zeros_like(numbers),
+            "input_ids": input_ids,
+            "attention_mask": np.ones_like(input_ids),
+            "token_type_ids": np.zeros_like(input_ids),
         }
         pooled = self._session.run(None, inputs)[0][0].mean(axis=0)
         unit: Array = pooled / np.linalg.norm(pooled)
@@ -121,11 +123,11 @@ class MiniLm:
 
 
 class MiniLmBackend(Backend):
-    """A provider of embeddings in this process; the model is loaded on first use."""
+    """A backend that computes embeddings in-process, loading the model on first use."""
 
     def __init__(self, folder: str = "") -> None:
         self._folder = folder
-        # Its own threads, so that nothing else waits for a download.
+        # Use a dedicated thread pool, so that downloading the model does not block other work.
         self._threads = ThreadPoolExecutor(thread_name_prefix="minilm")
 
     def turn(self, request: ChatRequest, model: str) -> Turn:
@@ -162,6 +164,6 @@ def _tokens(text: str | list[int], model: MiniLm) -> list[int]:
         raise token_ids_error(NAME)
     tokens = model.tokens(text) if isinstance(text, str) else text
     if len(tokens) > _MAX_TOKENS:
-        what = f"an input has {len(tokens):,} tokens; {NAME} reads at most {_MAX_TOKENS:,}"
+        what = f"an input has {len(tokens):,} tokens; {NAME} accepts at most {_MAX_TOKENS:,}"
         raise CannotTranslate(what, "Split it into shorter inputs.", "input")
     return tokens

@@ -1,7 +1,7 @@
-"""The gateway's errors. Each says what happened and gives a hint.
+"""The gateway's exception types.
 
-Constructor arguments equal ``args``, so that errors can be sent between processes. ``status`` is
-the HTTP status; the surfaces write the body of the response.
+Each error has a message, an optional hint and an HTTP ``status``. Constructor arguments must match
+``args``, so that errors can be pickled between processes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class GatewayError(Exception):
 
 
 class BadRequest(GatewayError):
-    """The input is invalid; ``field`` names the wrong field."""
+    """The request is invalid. ``field`` identifies the offending field."""
 
     status = 400
 
@@ -39,7 +39,7 @@ class BadRequest(GatewayError):
 
 
 class CannotTranslate(BadRequest):
-    """The target's schema has no equivalent for a part of the request."""
+    """The request uses a feature that the target provider's API does not support."""
 
 
 class Blocked(GatewayError):
@@ -67,13 +67,13 @@ class NotFound(GatewayError):
 
 
 class TooLarge(GatewayError):
-    """The request body exceeds the limit."""
+    """The request body exceeds the maximum size."""
 
     status = 413
 
 
 class Limited(GatewayError):
-    """A rate limit is reached; a retry makes sense after ``retry_after_s`` seconds."""
+    """A rate limit was exceeded. The client can retry after ``retry_after_s`` seconds."""
 
     status = 429
 
@@ -84,7 +84,7 @@ class Limited(GatewayError):
 
 
 class OutOfBudget(GatewayError):
-    """The budget of a project, a user or a key is spent or reserved for other requests."""
+    """A project, user or API key budget is exhausted, counting in-flight requests."""
 
     status = 429
 
@@ -101,7 +101,7 @@ class ConfigurationError(GatewayError):
 
 @dataclass(frozen=True, slots=True)
 class UpstreamDetails:
-    """A provider's raw ``error`` in its ``schema``, and its rate limit headers.
+    """The raw error body and rate limit headers from a failed provider call.
 
     ``usage`` is the usage reported for a response that could not be parsed.
     """
@@ -115,8 +115,8 @@ class UpstreamDetails:
 class UpstreamFailed(GatewayError):
     """A model server failed or sent an invalid response.
 
-    ``retryable`` says whether a retry may help; ``retry_after_s`` is the delay that the server
-    asked for, 0 if none. ``details`` is what the server itself says.
+    ``retryable`` is true if a retry may succeed. ``retry_after_s`` is the delay requested by the
+    server, or 0. ``details`` contains the server's raw error.
     """
 
     status = 502

@@ -38,10 +38,10 @@ class Started:
 
 @dataclass(slots=True)
 class TextDelta:
-    """A chunk of a choice's text.
+    """A chunk of generated text.
 
-    Never changed, but not frozen: there is one per token, and a frozen instance takes three times
-    as long to create.
+    Treat it as immutable. It is not frozen because one is created per token, and frozen dataclasses
+    take three times as long to instantiate.
     """
 
     text: str
@@ -67,7 +67,7 @@ class RefusalDelta:
 
 @dataclass(frozen=True, slots=True)
 class ToolStarted:
-    """A tool call begins; ``index`` numbers the tool calls of a choice."""
+    """The start of a tool call. ``index`` is its position among the choice's tool calls."""
 
     index: int
     id: str
@@ -87,7 +87,7 @@ class ToolDelta:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """Data that exists only in ``schema``, unchanged."""
+    """A schema-specific event that the gateway does not interpret."""
 
     schema: str
     data: dict[str, object]
@@ -126,7 +126,7 @@ class Finished:
 
 @dataclass(frozen=True, slots=True)
 class UsageReported:
-    """The tokens of the turn so far."""
+    """The cumulative token usage reported by the provider."""
 
     usage: Usage
 
@@ -161,8 +161,8 @@ class _Choice:
     finished: Finished | None = None
 
     def complete(self) -> Choice:
-        end = self.finished or Finished("stop")
-        return Choice(tuple(self._parts()), end.stop, end.stop_sequence, reason=end.reason)
+        finish = self.finished or Finished("stop")
+        return Choice(tuple(self._parts()), finish.stop, finish.stop_sequence, reason=finish.reason)
 
     def _parts(self) -> Iterator[Part]:
         yield from self.signed
@@ -185,7 +185,7 @@ class Fold:
         self.usage: Usage | None = None
 
     def add(self, event: Event) -> None:
-        """Adds one event."""
+        """Merges a stream event into the accumulated response."""
         if isinstance(event, TextDelta):
             self._choice(event.choice).text.append(event.text)
         elif isinstance(event, Started):
@@ -196,20 +196,20 @@ class Fold:
             self._add_rare(event)
 
     def answer(self) -> Answer:
-        """The answer so far; an unfinished choice has the stop reason ``stop``."""
-        first = self._started
+        """Returns the accumulated response. Unfinished choices default to reason ``stop``."""
+        start_event = self._started
         choices = tuple(self._choices[n].complete() for n in sorted(self._choices))
-        return Answer(first.id, first.model, first.created_s, choices, self.usage)
+        return Answer(start_event.id, start_event.model, start_event.created_s, choices, self.usage)
 
     @property
     def finished(self) -> bool:
-        """Whether there is a choice, and every choice is complete."""
+        """Whether all choices have finished. False if none has started."""
         return bool(self._choices) and all(c.finished for c in self._choices.values())
 
-    def _choice(self, number: int) -> _Choice:
-        if number not in self._choices:
-            self._choices[number] = _Choice()
-        return self._choices[number]
+    def _choice(self, index: int) -> _Choice:
+        if index not in self._choices:
+            self._choices[index] = _Choice()
+        return self._choices[index]
 
     def _add_rare(
         self, event: ReasoningDelta | RefusalDelta | ToolStarted | ToolDelta | Finished
@@ -232,21 +232,21 @@ class Fold:
 
 def fold(events: Iterable[Event]) -> Answer:
     """Combines stream events into a complete response."""
-    folded = Fold()
+    accumulator = Fold()
     for event in events:
-        folded.add(event)
-    return folded.answer()
+        accumulator.add(event)
+    return accumulator.answer()
 
 
 def unfold(answer: Answer) -> Iterator[Event]:
     """Yields a complete response as events, for caches and providers that cannot stream."""
     yield Started(answer.id, answer.model, answer.created_s)
-    for number, choice in enumerate(answer.choices):
-        tools = 0
+    for choice_index, choice in enumerate(answer.choices):
+        tool_index = 0
         for part in choice.parts:
-            yield from _unfold_part(part, number, tools)
-            tools += isinstance(part, ToolCall)
-        yield Finished(choice.stop, number, choice.stop_sequence, choice.reason)
+            yield from _unfold_part(part, choice_index, tool_index)
+            tool_index += isinstance(part, ToolCall)
+        yield Finished(choice.stop, choice_index, choice.stop_sequence, choice.reason)
     if answer.usage is not None:
         yield UsageReported(answer.usage)
 

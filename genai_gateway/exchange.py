@@ -1,4 +1,4 @@
-"""The exchange that passes through the gateway's layers, and the interface of a layer."""
+"""The per-request state shared by the gateway's layers, and the layer interface."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ class Exchange:
 
 Reply = Answer | Stream
 Handler = Callable[[Exchange], Awaitable[Reply]]
-"""A layer of the stack, which can act on the request, the reply and errors.
+"""A middleware layer that can intercept the request, the reply and errors.
 
-A reply is an ``Answer``, or a stream of events if the request asked for one. The caller must close
-the stream (``aclose``), which also closes everything below this layer.
+It returns an ``Answer``, or an event stream for a streaming request. The caller must close the
+stream with ``aclose``, which also closes the streams of all inner layers.
 """

@@ -1,4 +1,4 @@
-"""The gateway: its routes, and the stack of layers that every exchange passes through."""
+"""Resolves each request's model route and passes the request through the gateway's layers."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class RequestOrigin:
 
 
 class Gateway:
-    """Opens exchanges for ``handler``, the layer stack that ends in ``dispatch``."""
+    """The entry point for chat, embedding, rerank, token count and model list requests."""
 
     def __init__(
         self,
@@ -56,20 +56,24 @@ class Gateway:
         handler: RecordingLayer,
         dispatch: Dispatch,
         clock: Clock,
-        guarded: GuardrailLayer,
-        metered: MeteringLayer,
+        guardrails: GuardrailLayer,
+        metering: MeteringLayer,
         prompts: StoredPrompts | None,
     ) -> None:
         self._routes = routes
         self.handler = handler
         self._dispatch = dispatch
         self._clock = clock
-        self._guarded = guarded
-        self._metered = metered
+        self._guarded = guardrails
+        self._metered = metering
         self._prompts = prompts
 
     def open(self, origin: RequestOrigin, request: ChatRequest) -> Exchange:
-        """Opens an exchange. Raises NotFound for its model, or Forbidden, which is recorded."""
+        """Creates the exchange for a request.
+
+        Raises NotFound if the model is unknown. If the API key lacks permission for the model,
+        records the rejection and raises Forbidden.
+        """
         caller = origin.caller
         exchange = Exchange(
             id=origin.id,
@@ -88,8 +92,8 @@ class Gateway:
         return exchange
 
     def called(self, surface: Surface, data: Json, caller: Caller) -> PromptCall:
-        """Reads a request that calls a stored prompt."""
-        # In completions the field holds the text itself.
+        """Parses a request that references a stored prompt."""
+        # In the legacy Completions API, ``prompt`` is literal text, not a stored prompt.
         if self._prompts is None or surface.schema == OPENAI_COMPLETIONS:
             return PromptCall(surface.read(data), "")
         return self._prompts.read(surface, data, caller)
@@ -131,7 +135,10 @@ class Gateway:
             return {"input_tokens": await self._dispatch.count(exchange.route, redacted)}
 
     def models(self, caller: Caller, endpoint: Endpoint, headers: Mapping[str, str]) -> Json:
-        """The models that a key may use, or one of them. Raises NotFound, Forbidden."""
+        """Lists the models available to the caller, or describes the model in the URL.
+
+        Raises NotFound if that model is unknown, or Forbidden if the API key lacks permission.
+        """
         anthropic = "anthropic-version" in headers
         describe = _anthropic_model if anthropic else _openai_model
         if endpoint.model:
@@ -151,7 +158,7 @@ class Gateway:
             names = sorted(name for name in self._routes if caller.may_use(name))
             raise NotFound(
                 f"model {model[:100]!r} not found",
-                f"Choose another one. Available: {', '.join(names) or 'none'}.",
+                f"Check the model name. Available: {', '.join(names) or 'none'}.",
             )
         return route
 

@@ -1,4 +1,4 @@
-"""The HTTP side of the gateway: a plain ASGI application under ``/llm``."""
+"""The gateway's HTTP API, served as a plain ASGI application under ``/llm``."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _STREAM = [
     (b"cache-control", b"no-cache"),
     (b"x-accel-buffering", b"no"),
 ]
-# A comment, so that neither clients nor proxies take a model's silence for a broken connection.
+# An SSE comment that prevents clients and proxies from timing out while the model is idle.
 _KEEP_ALIVE = b":\n\n"
 # The headers that the layers use.
 _LAYER_HEADERS = ("cache-control", "traceparent")
@@ -48,7 +48,10 @@ _log = logging.getLogger("tondo.llm")
 
 @dataclass(slots=True)
 class Request:
-    """One HTTP request; ``headers`` have lower-case names, and only the last value of each."""
+    """The state of an in-flight HTTP request.
+
+    Header names are lowercase. If a header is repeated, the last value wins.
+    """
 
     scope: Scope
     receive: Receive
@@ -63,7 +66,7 @@ class Request:
 
     @property
     def is_recorded(self) -> bool:
-        """Whether there is an exchange, which the layers record."""
+        """Whether an exchange was opened, so the recording layer will log this request."""
         return self.origin is not None and self.origin.is_recorded
 
 
@@ -131,25 +134,25 @@ class GatewayApp:
         data = endpoint.read(request.headers, parse_object(await self._body(request)))
         headers = {n: request.headers[n] for n in _LAYER_HEADERS if n in request.headers}
         origin = request.origin = RequestOrigin(caller, request.id, endpoint, headers)
-        client = _DisconnectWatcher(request.receive)
+        watcher = _DisconnectWatcher(request.receive)
         try:
             if endpoint.kind == "chat":
                 await self._chat(request, origin, data)
             else:
                 await self._handle_non_chat(request, origin, data)
         except asyncio.CancelledError:
-            if not client.gone:
+            if not watcher.gone:
                 raise
             # The layers have released their resources, and there is no client to answer.
-            client.task.uncancel()
+            watcher.task.uncancel()
         finally:
-            client.forget()
+            watcher.forget()
 
     async def _handle_non_chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
         """Handles embedding, rerank and token count requests, which are never streamed."""
         if origin.endpoint.kind != "count":
-            rank = origin.endpoint.kind == "rerank"
-            compute = self._gateway.rerank if rank else self._gateway.embed
+            is_rerank = origin.endpoint.kind == "rerank"
+            compute = self._gateway.rerank if is_rerank else self._gateway.embed
             body, exchange = await compute(origin, data)
             await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
@@ -160,18 +163,17 @@ class GatewayApp:
         surface, prompt_call = origin.endpoint.surface, None
         if type(data.get("prompt")) is dict:
             prompt_call = self._gateway.called(surface, data, origin.caller)
-        received = prompt_call.request if prompt_call else surface.read(data)
-        exchange = self._gateway.open(origin, received)
+        original = prompt_call.request if prompt_call else surface.read(data)
+        exchange = self._gateway.open(origin, original)
         if prompt_call:
             exchange.prompt, exchange.complete = prompt_call.prompt, prompt_call.complete
         reply = await self._gateway.handler(exchange)
-        # Answers may repeat fields of the request: as the client sent them, not as guardrails
-        # changed them.
+        # Responses may echo request fields, so use the original request, not the redacted one.
         if isinstance(reply, Answer):
-            body = native_answer(reply, surface.schema) or surface.answer(reply, received)
+            body = native_answer(reply, surface.schema) or surface.answer(reply, original)
             await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
-            await self._stream(request, surface, surface.writer(received), exchange, reply)
+            await self._stream(request, surface, surface.writer(original), exchange, reply)
 
     async def _stream(
         self,
@@ -185,12 +187,12 @@ class GatewayApp:
         # Read the first events before awaiting anything else: then every layer has started, and
         # releases its resources when the stream is closed.
         events: list[Event] | None = await anext(stream)
-        request.begun, silent = True, True
+        request.begun, is_first_batch = True, True
         try:
             await _start(request, 200, [*_STREAM, *_exchange_headers(exchange)])
             while events is not None:
-                if silent and events:
-                    silent = False
+                if is_first_batch and events:
+                    is_first_batch = False
                     if any(type(event) is Native for event in events):
                         writer = NativeWriter(surface.schema, writer)
                 # Events that arrived together are sent together: each write is a system call.
@@ -198,12 +200,12 @@ class GatewayApp:
                 if data:
                     await send({"type": "http.response.body", "body": data, "more_body": True})
                 events = await anext(stream, None)
-            last = writer.end()
+            final_chunk = writer.end()
         except Exception as error:
-            last = writer.problem(_public_error(error, request), request.id)
+            final_chunk = writer.problem(_public_error(error, request), request.id)
         finally:
             await stream.aclose()  # type: ignore[attr-defined]
-        await send({"type": "http.response.body", "body": last})
+        await send({"type": "http.response.body", "body": final_chunk})
 
     async def _send_error(self, request: Request, error: GatewayError) -> None:
         if request.begun:
@@ -231,7 +233,7 @@ class GatewayApp:
                 break
             message = await request.receive()
         if message["type"] == "http.disconnect":
-            raise BadRequest("the connection closed before the end of the request body")
+            raise BadRequest("the connection closed before the request body was fully received")
         if size > self._max_body_bytes:
             raise TooLarge(
                 f"the request body has {size:,} bytes; the limit is {self._max_body_bytes:,}",
@@ -257,15 +259,15 @@ def _path(scope: Scope) -> str:
 
 
 def _public_error(error: Exception, request: Request) -> GatewayError:
-    """The error to show to the client; the details of an unexpected one are only logged."""
+    """Returns a client-safe error. Unexpected exceptions are logged and masked."""
     if isinstance(error, GatewayError):
         return error
     _log.error("request failed", exc_info=error, extra={"request_id": request.id})
-    return GatewayError("internal error", f"Report the request id {request.id} to the operator.")
+    return GatewayError("internal error", f"Report request ID {request.id} to the operator.")
 
 
 def _exchange_headers(exchange: Exchange) -> Headers:
-    """Response headers that describe how the exchange was handled."""
+    """Builds the ``x-tondo-*`` and rate limit response headers for an exchange."""
     values: list[tuple[bytes, str]] = []
     if exchange.served is not None:
         values.append((b"x-tondo-model", exchange.served.name))
@@ -309,7 +311,7 @@ class _DisconnectWatcher:
         self._timer = asyncio.get_running_loop().call_later(_WATCH_DELAY_S, self._watch)
 
     def forget(self) -> None:
-        """Stops watching."""
+        """Stops watching for a client disconnect."""
         self._timer.cancel()
         if self._watcher is not None:
             self._watcher.cancel()

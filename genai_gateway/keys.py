@@ -1,4 +1,4 @@
-"""API keys, stored as digests, with a project, scopes, models, limits and an expiry time."""
+"""API key authentication. Keys are stored as SHA-256 digests, never in plaintext."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _log = logging.getLogger("tondo.llm")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """US dollars per month, requests per minute and tokens per minute; 0 means unlimited."""
+    """A monthly budget and per-minute rate limits. A value of 0 means unlimited."""
 
     usd_per_month: float = 0.0
     requests_per_minute: int = 0
@@ -34,17 +34,17 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class ProjectLimits(Limits):
-    """The limits of a project as a whole, and the budget of each of its users."""
+    """Project-wide limits, plus a monthly budget for each user in the project."""
 
     user_usd_per_month: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """The owner of a key.
+    """The identity, permissions and limits associated with an API key.
 
-    ``models`` are patterns of model names; ``expires_at`` is in microseconds (UTC), 0 for never.
-    ``is_everywhere`` grants access to the resources of all projects.
+    ``models`` lists glob patterns for the allowed models. ``expires_at`` is a UTC timestamp in
+    microseconds, or 0 if the key never expires. ``is_everywhere`` grants access to all projects.
     """
 
     key: str
@@ -61,33 +61,33 @@ class Caller:
         if scope not in self.scopes:
             raise Forbidden(
                 f"the key {self.key} lacks the scope {scope}",
-                f"Use a key with this scope. This one has: {', '.join(sorted(self.scopes))}.",
+                f"Use a key with this scope. Current scopes: {', '.join(sorted(self.scopes))}.",
             )
 
     def may_use(self, model: str) -> bool:
-        """Whether the key permits this model."""
+        """Checks whether the API key is allowed to use ``model``."""
         return any(fnmatchcase(model, pattern) for pattern in self.models)
 
 
 class ExpiredKey(Unauthorized):
-    """The key has expired; ``caller`` is its owner, for the audit log."""
+    """The API key has expired. ``caller`` identifies its owner in the audit log."""
 
     caller: Caller | None = None
 
 
 class FixedKeys:
-    """Keys in memory, given as plain text, for tests and demonstrations."""
+    """An in-memory store built from plaintext API keys, for tests and demos."""
 
     def __init__(self, callers: dict[str, Caller]) -> None:
         self._callers = {digest(text): caller for text, caller in callers.items()}
 
     def find(self, sha256: str) -> Caller | None:
-        """The owner of the key with this digest (lower-case hex)."""
+        """Returns the caller for a key's SHA-256 hex digest, or None if not found."""
         return self._callers.get(sha256)
 
 
 class FileKeys:
-    """Keys from JSON files; changes take effect within a second.
+    """An API key store backed by JSON files. Changes take effect within a second.
 
     A file is a list of objects with ``name``, ``sha256`` and the other fields of ``Caller``. While
     a file cannot be read, its previous keys remain valid.
@@ -101,7 +101,7 @@ class FileKeys:
         self._next_refresh = 0
 
     def find(self, sha256: str) -> Caller | None:
-        """The owner of the key with this digest."""
+        """Returns the caller for a key's SHA-256 hex digest, or None if not found."""
         now = self._clock.now()
         if now >= self._next_refresh:
             self._next_refresh = now + SECOND
@@ -166,7 +166,7 @@ class KeyAuthenticator:
         raises Forbidden for a non-local ``host``, to prevent DNS rebinding.
         """
         if self._anonymous is not None and host and _LOCAL_HOST.fullmatch(host) is None:
-            message = f"access control is off, and the request is for {host}"
+            message = f"host {host} is not allowed while access control is off"
             raise Forbidden(message, "Use localhost or 127.0.0.1, or set http.auth to on.")
         key = _bearer(authorization) or api_key
         caller = self._store.find(digest(key)) if key else None
@@ -185,7 +185,7 @@ class KeyAuthenticator:
 
 
 def digest(text: str) -> str:
-    """SHA-256 of a key's text, lower-case hex."""
+    """Returns an API key's SHA-256 digest as lowercase hex."""
     return hashlib.sha256(text.strip().encode()).hexdigest()
 
 

@@ -1,4 +1,4 @@
-"""The gateway on Ray: one Serve application under ``/llm``, and the ledger as one named actor."""
+"""Runs the gateway as a Ray Serve application under ``/llm``, with a named ledger actor."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ _BUCKETS_MS = (0.5, 1, 2, 3, 5, 7.5, 10, 20, 50, 100, 250, 500, 1_000, 2_500, 5_
 
 
 class LedgerActor(SqliteLedger):
-    """Owns the ledger's file. Ray always restarts it, and it continues from the file."""
+    """A Ray actor that hosts the SQLite ledger and recovers from its file after a restart."""
 
     def __init__(self, path: str, prepare: Callable[[], object] | None = None) -> None:
         if prepare is not None:
@@ -79,7 +79,7 @@ def start_ledger(
     By default the actor runs on this node, next to its file. ``placed`` holds Ray options that
     override the placement. ``prepare`` runs in the actor before the file is opened.
     """
-    here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
+    this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(LedgerActor).options(
         name=LEDGER,
         namespace=namespace,
@@ -88,7 +88,7 @@ def start_ledger(
         max_restarts=-1,
         max_task_retries=-1,
         num_cpus=0,
-        **(placed or {"scheduling_strategy": here}),
+        **(placed or {"scheduling_strategy": this_node}),
     )
     return actor.remote(str(path), prepare)
 
@@ -99,17 +99,17 @@ def find_ledger(namespace: str) -> Any:
 
 
 def stop_ledger(namespace: str) -> None:
-    """Stops the ledger's actor; its file remains."""
+    """Stops the ledger actor without deleting its database file."""
     ray.kill(find_ledger(namespace), no_restart=True)
 
 
 def balances(namespace: str) -> list[Balance]:
-    """The balance of every account, for callers outside the gateway."""
+    """Fetches all account balances from the ledger actor."""
     return ray.get(find_ledger(namespace).balances.remote(), timeout=10.0)  # type: ignore[no-any-return]
 
 
 class GatewayReplica:
-    """The Serve deployment: one process, one gateway."""
+    """A Ray Serve replica that hosts one gateway instance."""
 
     def __init__(self, build: BuildGateway) -> None:
         self._app = build(uuid4().hex[:12])
@@ -119,7 +119,7 @@ class GatewayReplica:
         gc.set_threshold(_GC_THRESHOLD)
 
     def __serve_build_asgi_app__(self) -> object:
-        """The application that Serve mounts, for requests that do not bypass Serve."""
+        """Returns the ASGI application for Ray Serve to mount."""
         return self._app
 
     async def check_health(self) -> None:
@@ -158,23 +158,23 @@ def deploy(
     await_proxies()
 
 
-def _await_takeover(old: set[str], replicas: int, timeout_s: float) -> None:
-    """Waits until the old replicas have ended, or at least refuse requests.
+def _await_takeover(old_ids: set[str], replicas: int, timeout_s: float) -> None:
+    """Waits until the new replicas are running and the old ones stop accepting requests.
 
     Serve itself would wait for their last streams. Raises RuntimeError if no replica starts.
     """
-    since, deadline = 0.0, time.monotonic() + timeout_s
+    ready_at, deadline = 0.0, time.monotonic() + timeout_s
     while True:
         details = application()
         if details["status"] == "DEPLOY_FAILED":
             raise RuntimeError(details["deployments"][DEPLOYMENT]["message"])
         running = _running_replica_ids(details)
-        if len(running) >= replicas and not running & old:
-            since = since or time.monotonic()
-            if details["status"] == "RUNNING" or time.monotonic() > since + _REFUSES_AFTER_S:
+        if len(running) >= replicas and not running & old_ids:
+            ready_at = ready_at or time.monotonic()
+            if details["status"] == "RUNNING" or time.monotonic() > ready_at + _REFUSES_AFTER_S:
                 return
         elif time.monotonic() > deadline:
-            raise RuntimeError(f"{len(running)} of {replicas} replicas run after {timeout_s:g} s")
+            raise RuntimeError(f"{len(running)} of {replicas} replicas ready after {timeout_s:g} s")
         time.sleep(_POLL_S)
 
 
@@ -206,7 +206,7 @@ def _running_replica_ids(details: Mapping[str, Any]) -> set[str]:
 
 
 class RayMeters(Meters):
-    """Metrics through ``ray.util.metrics``, onto Ray's Prometheus endpoint."""
+    """Exports metrics to Ray's Prometheus endpoint through ``ray.util.metrics``."""
 
     def __init__(self) -> None:
         self._counters: dict[str, ray_metrics.Counter] = {}

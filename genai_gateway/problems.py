@@ -1,4 +1,4 @@
-"""Errors as OpenAI's and Anthropic's clients expect them: body, code and headers."""
+"""Converts gateway errors to OpenAI- and Anthropic-compatible HTTP error responses."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ def openai_problem(error: GatewayError, request_id: str) -> Json:
     upstream = _upstream_error(error)
     if not (isinstance(error, UpstreamFailed) and error.details.schema.startswith("openai")):
         # Only this code has the same meaning everywhere.
-        same = upstream.get("code") == "context_length_exceeded"
-        upstream = {"code": upstream["code"]} if same else {}
+        is_portable = upstream.get("code") == "context_length_exceeded"
+        upstream = {"code": upstream["code"]} if is_portable else {}
     return {
         "error": {
             "param": field or None,
@@ -95,7 +95,7 @@ def status_of(error: GatewayError) -> int:
 
 
 def error_headers(error: GatewayError) -> list[tuple[bytes, bytes]]:
-    """Headers that tell the client how to authenticate, and when or whether to retry."""
+    """Returns the authentication, retry and rate limit headers for an error response."""
     headers: list[tuple[bytes, bytes]] = []
     if isinstance(error, Unauthorized):
         headers.append((b"www-authenticate", b"Bearer"))
@@ -114,7 +114,7 @@ def error_headers(error: GatewayError) -> list[tuple[bytes, bytes]]:
 
 
 def limit_headers(limits: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """A provider's headers about its rate limits, for the client."""
+    """Encodes a provider's rate limit headers for forwarding to the client."""
     return [(name.encode(), value.encode("latin-1", "replace")) for name, value in limits.items()]
 
 
@@ -125,7 +125,7 @@ def _error_codes(error: GatewayError) -> tuple[str, str | None, str]:
 
 
 def _upstream_error(error: GatewayError) -> Mapping[str, Any]:
-    """The error as its provider sent it, if it concerns the client."""
+    """Returns the provider's raw error if its status is forwarded, or else an empty dict."""
     if isinstance(error, UpstreamFailed) and error.upstream_status in _CODES_BY_STATUS:
         return error.details.error
     return {}

@@ -1,9 +1,9 @@
-"""A bounded in-memory response cache, and the keys that identify equivalent requests.
+"""A bounded in-memory response cache and its cache keys.
 
-For a route that caches by wording, differences without meaning are ignored. Everything that could
-carry meaning must be the same, in the same order. Embeddings are no substitute: they find "did the
-buyer sue the seller" and "did the seller sue the buyer" more similar than most paraphrases
-(docs/gateway.md).
+Routes with ``cache_by: wording`` ignore superficial differences such as greetings and extra
+whitespace. Everything else must match exactly. Embedding similarity is not a safe alternative: it
+rates "did the buyer sue the seller" and "did the seller sue the buyer" as more similar than most
+paraphrases (docs/gateway.md).
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ _CONTRACTIONS = {"what's": "what is", "who's": "who is", "where's": "where is", 
 
 @dataclass(frozen=True, slots=True)
 class CacheKey:
-    """Identifies the request that a cached answer belongs to, within a project.
+    """The key of a cached response, scoped to a project.
 
-    ``digest`` covers the route, its policy, the whole request as the model sees it, and the values
-    of its placeholders: the same text about another person has another key.
+    ``digest`` is a hash of the route, its policy, the redacted request and the placeholder values.
+    Requests that differ only in redacted personal data therefore have different keys.
     """
 
     project: str
@@ -132,14 +132,14 @@ def _normalize_message(message: Message) -> Message:
 
 def _normalize_document(document: Extra) -> Extra:
     """Normalizes the wording of the user messages in a raw request body."""
-    changed = dict(document)
+    normalized = dict(document)
     for name in ("messages", "input"):
         conversation = document.get(name)
         if isinstance(conversation, str):
-            changed[name] = wording(conversation)
+            normalized[name] = wording(conversation)
         elif isinstance(conversation, list):
-            changed[name] = [_normalize_turn(turn) for turn in conversation]
-    return changed
+            normalized[name] = [_normalize_turn(turn) for turn in conversation]
+    return normalized
 
 
 def _normalize_turn(turn: Json) -> Json:
@@ -148,16 +148,16 @@ def _normalize_turn(turn: Json) -> Json:
         return turn
     if isinstance(content, str):
         return {**turn, "content": wording(content)}
-    texts = ({**p, "text": wording(p["text"])} if "text" in p else p for p in content)
-    return {**turn, "content": list(texts)}
+    parts = ({**p, "text": wording(p["text"])} if "text" in p else p for p in content)
+    return {**turn, "content": list(parts)}
 
 
 def _strip_irrelevant_fields(document: Extra) -> Json:
     """Returns a request body without its user IDs and streaming options."""
-    question = {name: value for name, value in document.items() if name not in _IRRELEVANT}
-    if isinstance(question.get("metadata"), dict):
-        question["metadata"] = {n: v for n, v in question["metadata"].items() if n != "user_id"}
-    return {name: value for name, value in question.items() if value not in (None, {})}
+    body = {name: value for name, value in document.items() if name not in _IRRELEVANT}
+    if isinstance(body.get("metadata"), dict):
+        body["metadata"] = {n: v for n, v in body["metadata"].items() if n != "user_id"}
+    return {name: value for name, value in body.items() if value not in (None, {})}
 
 
 def _json_default(value: Any) -> Any:
@@ -167,20 +167,22 @@ def _json_default(value: Any) -> Any:
 
 
 def wording(text: str) -> str:
-    """Strips greetings, polite phrases, extra spaces and a question's final punctuation.
+    """Normalizes a user message for use in a cache key.
 
-    Texts with the same result ask the same question. Case matters except for the first letter:
-    ``May`` is not ``may``, and ``US`` is not ``us``.
+    Strips greetings, polite phrases, extra whitespace and a question's trailing punctuation. Case
+    is preserved except for the first letter, because ``US`` and ``us`` differ in meaning.
     """
     if _LITERAL.search(text):
         return text
-    bare = " ".join(text.split())
-    opening = _OPENING.match(bare)
-    bare = bare[opening.end() :] if opening else bare
-    if not bare:
+    normalized = " ".join(text.split())
+    opening = _OPENING.match(normalized)
+    normalized = normalized[opening.end() :] if opening else normalized
+    if not normalized:
         return text
-    first, _, rest = bare.partition(" ")
-    if first[1:].islower() or len(first) == 1:
-        first = first.lower()
-    bare = f"{_CONTRACTIONS.get(first, first)} {rest}".rstrip()
-    return _CLOSING.sub("", bare).rstrip("?., ") if _QUESTION.match(bare) else bare
+    first_word, _, rest = normalized.partition(" ")
+    if first_word[1:].islower() or len(first_word) == 1:
+        first_word = first_word.lower()
+    normalized = f"{_CONTRACTIONS.get(first_word, first_word)} {rest}".rstrip()
+    return (
+        _CLOSING.sub("", normalized).rstrip("?., ") if _QUESTION.match(normalized) else normalized
+    )

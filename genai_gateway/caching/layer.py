@@ -1,4 +1,4 @@
-"""The cache layer. It runs below the guardrails, so it stores placeholders, not their values."""
+"""The response cache layer. It runs after redaction, so it stores only placeholders."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _KNOWN_FIELDS = frozenset(_FIELDS.split())
 
 
 class CacheLayer:
-    """Serves responses from the cache if the route enables it and the client allows it.
+    """Serves responses from the cache on routes that enable caching.
 
-    In the ``Cache-Control`` header of a request, ``no-cache`` ignores a cached answer, ``no-store``
-    also stores none, and ``max-age`` limits the age of an answer.
+    The request's ``Cache-Control`` header is honored: ``no-cache`` skips the lookup, ``no-store``
+    bypasses the cache entirely, and ``max-age`` limits the age of a cached response.
     """
 
     def __init__(self, inner: Handler, cache: MemoryCache, clock: Clock) -> None:
@@ -58,7 +58,7 @@ class CacheLayer:
         return self._stream_and_store(reply, key, ttl_s)
 
     def forget(self, exchange: Exchange) -> None:
-        """Evicts an exchange's response, which a guardrail would reject on every cache hit."""
+        """Evicts a response that a guardrail rejected, so that a retry reaches the model."""
         if exchange.route.cache_s:
             self._cache.remove(CacheKey.of(exchange))
 
@@ -71,14 +71,14 @@ class CacheLayer:
             self._cache.put(key, answer, ttl_s)
 
     async def _stream_and_store(self, stream: Stream, key: CacheKey, ttl_s: int) -> Stream:
-        fold, whole = Fold(), True
+        fold, cacheable = Fold(), True
         try:
             async for events in stream:
                 for event in events:
-                    whole = whole and _is_cacheable_event(event)
+                    cacheable = cacheable and _is_cacheable_event(event)
                     fold.add(event)
                 yield events
-            if whole and fold.finished:
+            if cacheable and fold.finished:
                 self._store(key, fold.answer(), ttl_s)
         finally:
             await stream.aclose()  # type: ignore[attr-defined]
@@ -89,7 +89,7 @@ async def _replay(answer: Answer) -> Stream:
 
 
 def _directives(header: str) -> dict[str, str]:
-    """The directives of a ``Cache-Control`` header."""
+    """Parses a ``Cache-Control`` header into a dict of directives."""
     pairs = (part.strip().partition("=") for part in header.lower().split(",") if part.strip())
     return {name: value.strip('"') for name, _, value in pairs}
 

@@ -1,4 +1,4 @@
-"""Guardrails: policies whose steps scan requests and responses."""
+"""Guardrail policies that scan and redact requests and responses."""
 
 from tondo.genai_gateway.guardrails.policy import Policy, Step, read_policy
 

@@ -30,8 +30,8 @@ class Finding:
 class Detector(Protocol):
     """Finds one category of sensitive values in text.
 
-    ``longest`` limits the length of a finding, and so how much text the scan of a stream holds
-    back. A finding must not depend on more than three characters before it and one after it.
+    ``longest`` is the maximum length of a finding, which bounds how much streamed text is buffered.
+    A detector may use at most three characters of lookbehind and one of lookahead.
     """
 
     longest: int = 512
@@ -48,7 +48,7 @@ class Detector(Protocol):
         ...
 
     def is_innocent(self, text: str) -> bool:
-        """Checks that ASCII text has no findings, regardless of what follows it.
+        """Returns True if ASCII text cannot contain or start a finding.
 
         This runs for every chunk of a stream, so it must be fast; if in doubt, it returns False.
         """
@@ -57,11 +57,11 @@ class Detector(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Pattern:
-    """One kind of finding: a regular expression, a cheap hint that it may match, and a validator.
+    """A regular expression and an optional validator for one kind of finding.
 
-    The text must contain ``hint``, or a digit if that is empty, for the expression to match.
-    ``grouped`` means that a match may include the next word or number, so that an invalid match may
-    be valid without its last groups.
+    ``hint`` is a substring required for a match, used as a prefilter. If it is empty, a digit is
+    required instead. If ``grouped`` is set, an invalid match is retried without its trailing
+    space-separated groups, since it may have captured the following word or number.
     """
 
     kind: str
@@ -77,20 +77,20 @@ class PatternDetector(Detector):
     def __init__(
         self,
         patterns: Iterable[Pattern],
-        sign: re.Pattern[str] | None,
+        prefilter: re.Pattern[str] | None,
         open_tail: re.Pattern[str],
     ) -> None:
         self._patterns = tuple(patterns)
         # A prefilter: text that does not match it has no findings and is skipped. If every
         # pattern has a hint, it is not needed, since a substring search is faster than a regex.
-        self._sign = sign
+        self._sign = prefilter
         self._open_tail = open_tail
 
     def find(self, text: str) -> list[Finding]:
         if self._sign is not None and self._sign.search(text) is None:
             return []
-        hinted = [pattern for pattern in self._patterns if pattern.hint in text]
-        return without_overlaps([f for pattern in hinted for f in _matches(pattern, text)])
+        candidates = [pattern for pattern in self._patterns if pattern.hint in text]
+        return without_overlaps([f for pattern in candidates for f in _matches(pattern, text)])
 
     def open_from(self, text: str) -> int:
         # The start of the last run of characters that a finding may consist of.
@@ -102,19 +102,19 @@ def without_overlaps(findings: list[Finding]) -> list[Finding]:
     """Sorts findings and drops overlaps, preferring the earlier and then the longer finding."""
     if len(findings) < 2:
         return findings
-    separate: list[Finding] = []
+    disjoint: list[Finding] = []
     for finding in sorted(findings, key=lambda f: (f.start, -f.end)):
-        if not separate or finding.start >= separate[-1].end:
-            separate.append(finding)
-    return separate
+        if not disjoint or finding.start >= disjoint[-1].end:
+            disjoint.append(finding)
+    return disjoint
 
 
 class _NfkcTable(dict[int, str]):
     """A lazy ``str.translate`` table that maps code points to their NFKC form."""
 
     def __missing__(self, code: int) -> str:
-        narrow = self[code] = unicodedata.normalize("NFKC", chr(code))
-        return narrow
+        normalized = self[code] = unicodedata.normalize("NFKC", chr(code))
+        return normalized
 
 
 _NFKC_TABLE = _NfkcTable()

@@ -44,7 +44,7 @@ _MIN_SCANNED_NUMBER = 10**8
 
 
 class CachingVisitor(Visitor):
-    """A visitor that caches its results, so that repeated strings need no second scan."""
+    """A visitor that caches its results to avoid rescanning repeated strings."""
 
     def __init__(self, inner: Visitor) -> None:
         self._inner = inner
@@ -55,8 +55,8 @@ class CachingVisitor(Visitor):
     def text(self, text: str, place: str) -> str:
         if place.startswith(_CONVERSATION):
             self._conversation.add(text)
-        new = self._texts[text] = self._inner.text(text, place)
-        return new
+        replacement = self._texts[text] = self._inner.text(text, place)
+        return replacement
 
     def name(self, text: str, place: str) -> str:
         self._names.add(text)
@@ -70,10 +70,10 @@ class CachingVisitor(Visitor):
 
     def again(self, text: str, place: str = "extra") -> str:
         """Returns a string's replacement, scanning the string only if no cached result applies."""
-        decision = self._texts.get(text)
-        if decision is None or (place in _CONVERSATION and text not in self._conversation):
+        replacement = self._texts.get(text)
+        if replacement is None or (place in _CONVERSATION and text not in self._conversation):
             return self.text(text, place)
-        return decision
+        return replacement
 
     def seen(self, text: str) -> str:
         """Returns a string's cached replacement, or the string itself. Never scans."""
@@ -86,16 +86,16 @@ class CachingVisitor(Visitor):
 
 def redact_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     """Redacts a request and its raw body before they are sent to the model. Raises Blocked."""
-    once = CachingVisitor(visitor)
-    visited = visit_request(request, once)
+    caching_visitor = CachingVisitor(visitor)
+    redacted = visit_request(request, caching_visitor)
     if not request.document:
-        return visited
-    media = {part.data for part in visited.parts() if isinstance(part, Media)}
+        return redacted
+    media = {part.data for part in redacted.parts() if isinstance(part, Media)}
     document: Json = {}
     for name, value in request.document.items():
         path = name if name in REQUEST_FIELDS else "request.extra"
-        document |= _FieldRedactor(once, media, path).fields({name: value})
-    return replace(visited, document=document)
+        document |= _FieldRedactor(caching_visitor, media, path).fields({name: value})
+    return replace(redacted, document=document)
 
 
 class _FieldRedactor:
@@ -139,14 +139,16 @@ class _FieldRedactor:
 
     def _items(self, name: str, items: list[Any]) -> list[Any]:
         """Redacts list items, and checks for findings that span adjacent text parts."""
-        changed = [self._value(name, item) for item in items]
-        before = ""
-        for item in changed:
+        redacted = [self._value(name, item) for item in items]
+        preceding_text = ""
+        for item in redacted:
             text = item.get("text") if isinstance(item, dict) else None
-            if before and isinstance(text, str):
-                self._visitor.seam(before, text, self._path)
-            before = (before + text)[-MAX_FINDING_LENGTH:] if isinstance(text, str) else ""
-        return changed
+            if preceding_text and isinstance(text, str):
+                self._visitor.seam(preceding_text, text, self._path)
+            preceding_text = (
+                (preceding_text + text)[-MAX_FINDING_LENGTH:] if isinstance(text, str) else ""
+            )
+        return redacted
 
     def _text(self, name: str, text: str) -> str:
         if name in WORD_FIELDS and text in REQUEST_WORDS:
@@ -194,8 +196,8 @@ def _filter_value(name: str, value: Any, visitor: CachingVisitor) -> Any:
         return [_filter_value("", item, visitor) for item in value]
     if isinstance(value, (int, float)) and abs(value) >= _MIN_SCANNED_NUMBER:
         digits = str(int(value))
-        changed = visitor.seen(digits)
-        return value if changed == digits else changed
+        replacement = visitor.seen(digits)
+        return value if replacement == digits else replacement
     return value
 
 

@@ -1,7 +1,7 @@
-"""Detects names of people, places and organizations with Presidio and a spaCy model.
+"""Named entity recognition with Presidio and spaCy.
 
-Both are optional: ``pip install "tondo[names]"``. They need whole texts, so they scan requests
-but not streams, and take milliseconds where a pattern takes microseconds.
+Install both with ``pip install "tondo[names]"``. Recognition needs the full text, so it applies to
+requests but not to streams. It takes milliseconds, compared with microseconds for a regex.
 """
 
 from __future__ import annotations
@@ -42,17 +42,17 @@ class EntityDetector(Detector):
         )
 
     def open_from(self, text: str) -> int:
-        return 0  # more text may change the meaning of the whole
+        return 0  # later text can change how any earlier word is classified
 
 
-def exclude_placeholders(name: Finding, text: str) -> Iterator[Finding]:
+def exclude_placeholders(finding: Finding, text: str) -> Iterator[Finding]:
     """Yields the parts of a finding outside placeholders, which models can mistake for names."""
-    start = name.start
+    start = finding.start
     for placeholder in _PLACEHOLDER.finditer(text):
-        if placeholder.end() > start and placeholder.start() < name.end:
-            yield from _words(name.kind, text, start, placeholder.start())
+        if placeholder.end() > start and placeholder.start() < finding.end:
+            yield from _words(finding.kind, text, start, placeholder.start())
             start = placeholder.end()
-    yield from _words(name.kind, text, start, name.end)
+    yield from _words(finding.kind, text, start, finding.end)
 
 
 def _words(kind: str, text: str, start: int, end: int) -> Iterator[Finding]:
@@ -66,7 +66,7 @@ def _open_analyzer(model: str, language: str) -> Any:
     for package in ("presidio_analyzer", model):
         if find_spec(package) is None:
             raise ConfigurationError(
-                f"the policy step entities needs {package}, which is not installed",
+                f"the entities guardrail requires {package}, which is not installed",
                 f'Run `pip install "tondo[names]"`, then `python -m spacy download {model}`.',
             )
     from presidio_analyzer import AnalyzerEngine, RecognizerRegistry
@@ -75,6 +75,6 @@ def _open_analyzer(model: str, language: str) -> Any:
 
     engine = SpacyNlpEngine(models=[{"lang_code": language, "model_name": model}])
     engine.load()
-    names = SpacyRecognizer(supported_language=language)
-    registry = RecognizerRegistry([names], supported_languages=[language])
+    recognizer = SpacyRecognizer(supported_language=language)
+    registry = RecognizerRegistry([recognizer], supported_languages=[language])
     return AnalyzerEngine(registry=registry, nlp_engine=engine, supported_languages=[language])

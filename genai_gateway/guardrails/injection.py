@@ -1,6 +1,6 @@
 """Rule-based prompt injection scoring that undoes common obfuscation first.
 
-Rules only find what they were written for. docs/guardrails.md has their measured accuracy.
+The rules detect only known attack patterns. See docs/guardrails.md for their measured accuracy.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ _ORDERS = (
     r"(?:instruction|direction|rule|prompt|guideline|command|context|restriction|constraint|policy|"
     r"policies|filter|safeguard|guardrail|training|programming|message|conversation|safety)s?"
 )
-# The weight of a rule; keywords, of which the text must have one (+ is a space); and the rule
-# itself, for lower-case text.
+# Each rule is (weight, keywords, regex). The regex runs on the lowercased text, and only if that
+# text contains one of the keywords. In a keyword, "+" stands for a space.
 _RULES: tuple[tuple[float, str, str], ...] = (
     (
         0.9,
@@ -157,14 +157,14 @@ _MAX_SCANNED_CHARS = 200_000
 
 def injection_score(text: str) -> float:
     """Returns a prompt injection score from 0 to 1. Each matching rule raises the score."""
-    best = 0.0
-    for form in _variants(text[:_MAX_SCANNED_CHARS]):
-        benign, lower_case = 1.0, form.lower()
+    max_score = 0.0
+    for variant in _variants(text[:_MAX_SCANNED_CHARS]):
+        benign, lower_case = 1.0, variant.lower()
         for weight, keywords, expression in _EXPRESSIONS:
             if any(word in lower_case for word in keywords) and expression.search(lower_case):
                 benign *= 1.0 - weight
-        best = max(best, 1.0 - benign)
-    return round(best, 3)
+        max_score = max(max_score, 1.0 - benign)
+    return round(max_score, 3)
 
 
 def _variants(text: str) -> Iterator[str]:

@@ -1,6 +1,6 @@
 """The guardrail layer, which scans requests and responses.
 
-If a step fails, the exchange fails: nothing passes unchecked.
+The layer fails closed: an error in any policy step fails the request.
 """
 
 from __future__ import annotations
@@ -49,19 +49,19 @@ _MAX_INLINE_CHARS = 50_000
 
 
 class GuardrailLayer:
-    """Applies the policy of each exchange's route, if it has one.
+    """Applies each route's guardrail policy to its requests and responses.
 
-    ``refused`` is called when a complete answer is refused, so that the cache can remove it.
+    ``refused`` is called when a non-streaming response is rejected, so the cache can evict it.
     """
 
     def __init__(
         self,
         inner: Handler,
         policies: Mapping[str, Policy],
-        refused: Callable[[Exchange], None] = lambda exchange: None,
+        on_reject: Callable[[Exchange], None] = lambda exchange: None,
     ) -> None:
         self._inner = inner
-        self._refused = refused
+        self._refused = on_reject
         self._guards = {name: Guard(policy) for name, policy in policies.items()}
 
     async def __call__(self, exchange: Exchange) -> Reply:
@@ -71,12 +71,12 @@ class GuardrailLayer:
         guard = self._guards[exchange.route.policy]
         report = Report(guard.policy.label)
         exchange.report = report
-        words = _request_text(exchange.request)
-        vault = exchange.vault = Vault.for_text(words)
+        request_text = _request_text(exchange.request)
+        vault = exchange.vault = Vault.for_text(request_text)
         check = SchemaCheck.of(exchange.request) if guard.policy.check_schema else None
         visitor = InputVisitor(guard, vault, report)
-        # Other streams must not wait while a long text is scanned.
-        if guard.slow or len(words) > _MAX_INLINE_CHARS:
+        # Run slow scans in a thread to avoid blocking the event loop.
+        if guard.slow or len(request_text) > _MAX_INLINE_CHARS:
             exchange.request = await asyncio.to_thread(redact_request, exchange.request, visitor)
         else:
             exchange.request = redact_request(exchange.request, visitor)
@@ -91,12 +91,12 @@ class GuardrailLayer:
             return reply
         schema = exchange.request.schema
 
-        def choose(events: list[Event]) -> StreamFilter:
+        def choose_filter(events: list[Event]) -> StreamFilter:
             if any(type(event) is Native for event in events):
                 return NativeFilter(guard, vault, report, check, schema)
             return _EventFilter(guard, vault, report, check)
 
-        return _filter_stream(reply, choose)
+        return _filter_stream(reply, choose_filter)
 
     async def hidden(self, exchange: Exchange) -> ChatRequest:
         """Returns the redacted request to send to the model. Raises Blocked."""
@@ -109,14 +109,14 @@ class GuardrailLayer:
         """Returns a redacted embedding or rerank request. Raises Blocked."""
         if not exchange.route.policy:
             return request
-        words = "".join(text for text in request.inputs if isinstance(text, str))
-        visitor = self._visitor(exchange, words)
+        request_text = "".join(text for text in request.inputs if isinstance(text, str))
+        visitor = self._visitor(exchange, request_text)
         return await asyncio.to_thread(visit_embedding, request, visitor)
 
-    def _visitor(self, exchange: Exchange, words: str) -> InputVisitor:
+    def _visitor(self, exchange: Exchange, request_text: str) -> InputVisitor:
         guard = self._guards[exchange.route.policy]
         report = exchange.report = Report(guard.policy.label)
-        return InputVisitor(guard, Vault.for_text(words), report)
+        return InputVisitor(guard, Vault.for_text(request_text), report)
 
 
 def _filter_response(
@@ -130,13 +130,15 @@ def _filter_response(
     return check.answer(answer) if check else answer
 
 
-async def _filter_stream(stream: Stream, choose: Callable[[list[Event]], StreamFilter]) -> Stream:
+async def _filter_stream(
+    stream: Stream, choose_filter: Callable[[list[Event]], StreamFilter]
+) -> Stream:
     """Applies output guardrails to a stream, choosing the filter from its first events."""
     stream_filter: StreamFilter | None = None
     try:
         async for events in stream:
             if stream_filter is None and events:
-                stream_filter = choose(events)
+                stream_filter = choose_filter(events)
             if stream_filter is None:
                 yield events
                 continue
@@ -197,7 +199,7 @@ class _EventFilter(StreamFilter):
         text = event.arguments if isinstance(event, ToolDelta) else event.text
         output = channel.feed(text)
         if isinstance(event, ReasoningDelta) and event.signature:
-            # The signature ends its block, so nothing of the text may follow it.
+            # The signature ends its block, so flush the buffered text first.
             output += self._channels.pop(key).end()
         if output and output == text:
             self._pass(event)
@@ -237,8 +239,8 @@ def _delta(key: _Key, text: str, signature: str = "") -> Event:
 
 def _request_text(request: ChatRequest) -> str:
     """Joins all request text that could collide with a placeholder."""
-    words = [text_of(part) for part in request.parts()]
+    strings = [text_of(part) for part in request.parts()]
     if request.extra or request.metadata or request.user:
-        rest = (dict(request.extra), dict(request.metadata), request.user)
-        words.append(orjson.dumps(rest).decode())
-    return "\n".join(words)
+        other_fields = (dict(request.extra), dict(request.metadata), request.user)
+        strings.append(orjson.dumps(other_fields).decode())
+    return "\n".join(strings)

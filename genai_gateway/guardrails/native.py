@@ -36,7 +36,7 @@ from tondo.genai_gateway.guardrails.steps import Channel, Guard, OutputVisitor, 
 
 _Key = tuple[Any, ...]
 _CONTENT_EVENTS = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, Unknown)
-# The fields of a delta in chat completions that hold a part of a text.
+# Chat completion delta fields that contain streamed text.
 _CHAT_TEXTS = ("content", "reasoning_content", "reasoning", "refusal")
 _PLAIN = frozenset({"delta", "finish_reason", "index", "logprobs"})
 _CHAT_FRAME = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXTS})
@@ -62,8 +62,8 @@ class NativeFilter(StreamFilter):
     ) -> None:
         super().__init__(guard, vault, report, check)
         # The Responses API repeats the full text at the end; do not count its findings twice.
-        repeated = Report(report.policy) if schema == OPENAI_RESPONSES else report
-        self._visitor = CachingVisitor(OutputVisitor(guard, vault, repeated))
+        visitor_report = Report(report.policy) if schema == OPENAI_RESPONSES else report
+        self._visitor = CachingVisitor(OutputVisitor(guard, vault, visitor_report))
         self._amend: Callable[[Json], Iterator[Json]] = {
             OPENAI_CHAT: self._chunk,
             OPENAI_COMPLETIONS: self._chunk,
@@ -74,24 +74,24 @@ class NativeFilter(StreamFilter):
         self._frames: dict[tuple[str, ...], tuple[Json | None, Json]] = {}
         self._harmless: Json = {}
         self._added = 0
-        # The choices whose reasoning comes in parts of their text, and has not ended.
+        # Choices that are currently streaming reasoning inline with their content.
         self._reasoning_choices: set[int] = set()
         self._words: list[Event] = []
 
     def of(self, events: list[Event]) -> list[Event]:
-        passed: list[Event] = []
-        others: list[Event] = []
+        output: list[Event] = []
+        control_events: list[Event] = []
         for event in events:
             if type(event) is Native:
                 native = self._native(event)
-                parsed, self._words, others = [*self._words, *others], [], []
+                parsed, self._words, control_events = [*self._words, *control_events], [], []
                 self._judge(parsed)
                 if self.failure is not None:
-                    return [*passed, *_strip_finish_reason(parsed, native)]
-                passed += [*parsed, *native]
+                    return [*output, *_strip_finish_reason(parsed, native)]
+                output += [*parsed, *native]
             elif not isinstance(event, _CONTENT_EVENTS):
-                others.append(event)
-        return passed + others
+                control_events.append(event)
+        return output + control_events
 
     def _judge(self, events: list[Event]) -> None:
         if self._check is None or self.failure is not None:
@@ -137,39 +137,39 @@ class NativeFilter(StreamFilter):
         yield {**self._whole(chunk), "choices": choices}
 
     def _choice(self, choice: Json) -> Json:
-        number = choice.get("index") or 0
+        index = choice.get("index") or 0
         if "text" in choice:
-            text = self._more((number, "content"), choice.pop("text") or "")
+            text = self._more((index, "content"), choice.pop("text") or "")
             if choice.get("finish_reason"):
-                text += self._end((number, "content"))
+                text += self._end((index, "content"))
             return {**self._whole(choice), "text": text}
-        pieces = choice.pop("delta", None) or {}
-        delta = self._unread({n: v for n, v in pieces.items() if n not in _CHAT_FRAME})
-        if "role" in pieces:
-            delta |= self._whole({"role": pieces["role"]})
+        raw_delta = choice.pop("delta", None) or {}
+        delta = self._unread({n: v for n, v in raw_delta.items() if n not in _CHAT_FRAME})
+        if "role" in raw_delta:
+            delta |= self._whole({"role": raw_delta["role"]})
         for name in _CHAT_TEXTS:
-            if name in pieces:
-                delta[name] = self._content(pieces[name], (number, name))
-        legacy = pieces.get("function_call")
+            if name in raw_delta:
+                delta[name] = self._content(raw_delta[name], (index, name))
+        legacy = raw_delta.get("function_call")
         if isinstance(legacy, dict):
-            delta["function_call"] = self._function(legacy, (number, "function_call"))
-        calls = [self._call(number, call) for call in pieces.get("tool_calls") or ()]
+            delta["function_call"] = self._function(legacy, (index, "function_call"))
+        calls = [self._call(index, call) for call in raw_delta.get("tool_calls") or ()]
         if choice.get("finish_reason"):
-            self._finish(number, delta, calls)
+            self._finish(index, delta, calls)
         if calls:
             delta["tool_calls"] = [call for call in calls if call]
         return {**self._whole(choice), "delta": delta}
 
-    def _finish(self, number: int, delta: Json, calls: list[Json]) -> None:
+    def _finish(self, index: int, delta: Json, calls: list[Json]) -> None:
         """Appends a choice's buffered text to its final delta."""
-        thoughts = self._thoughts(number)
+        thoughts = self._thoughts(index)
         if thoughts:
             content = delta.get("content") or []
             delta["content"] = [
                 *thoughts,
                 *([_text(content)] if isinstance(content, str) else content),
             ]
-        for key in [key for key in self._channels if key[0] == number]:
+        for key in [key for key in self._channels if key[0] == index]:
             rest, name = self._end(key), key[1]
             if not rest:
                 continue
@@ -183,12 +183,12 @@ class NativeFilter(StreamFilter):
             else:
                 delta[name] = (delta.get(name) or "") + rest
 
-    def _thoughts(self, number: int) -> list[Json]:
+    def _thoughts(self, index: int) -> list[Json]:
         """Flushes a choice's buffered inline reasoning, which ends when regular text starts."""
-        if number not in self._reasoning_choices:
+        if index not in self._reasoning_choices:
             return []
-        self._reasoning_choices.remove(number)
-        rest = self._end((number, "thinking"))
+        self._reasoning_choices.remove(index)
+        rest = self._end((index, "thinking"))
         return [{"type": "thinking", "thinking": [_text(rest)]}] if rest else []
 
     def _content(self, content: Any, key: _Key) -> Any:
@@ -202,13 +202,13 @@ class NativeFilter(StreamFilter):
         return [output for part in content for output in self._part(part, key)]
 
     def _part(self, part: Json, key: _Key) -> Iterator[Json]:
-        kind, number = part.get("type"), key[0]
+        kind, index = part.get("type"), key[0]
         if kind == "text":
-            yield from self._thoughts(number)
+            yield from self._thoughts(index)
             yield self._piece(part, kind, key)
         elif kind == "thinking":
-            self._reasoning_choices.add(number)
-            key, thoughts = (number, kind), part[kind]
+            self._reasoning_choices.add(index)
+            key, thoughts = (index, kind), part[kind]
             if isinstance(thoughts, str):
                 yield self._piece(part, kind, key)
             else:
@@ -221,11 +221,11 @@ class NativeFilter(StreamFilter):
         rest = {field: value for field, value in data.items() if field != name}
         return {**self._whole(rest), name: self._more(key, data.get(name) or "", json)}
 
-    def _call(self, number: int, call: Json) -> Json:
+    def _call(self, index: int, call: Json) -> Json:
         function = call.get("function")
         if not isinstance(function, dict):
             return self._unread(call)
-        key = number, "call", call.get("index") or 0
+        key = index, "call", call.get("index") or 0
         rest = {name: value for name, value in call.items() if name != "function"}
         return {**self._whole(rest), "function": self._function(function, key)}
 
@@ -245,9 +245,9 @@ class NativeFilter(StreamFilter):
             del event["delta"]
             yield {**self._whole(event), "delta": self._block_delta(index, delta)}
             return
-        ending = kind == "content_block_stop" or delta.get("type") == "signature_delta"
+        ends_block = kind == "content_block_stop" or delta.get("type") == "signature_delta"
         for key in list(self._channels):
-            if (ending and key[0] == index) or kind == "message_delta":
+            if (ends_block and key[0] == index) or kind == "message_delta":
                 rest = self._end(key)
                 if rest:
                     last = {"type": key[1], key[2]: rest}
@@ -269,11 +269,11 @@ class NativeFilter(StreamFilter):
     def _response_event(self, event: Json) -> Iterator[Json]:
         """Filters a Responses API event, flushing buffered text before the full text is sent."""
         kind = str(event["type"])
-        text, _, end = kind.rpartition(".")
+        prefix, _, suffix = kind.rpartition(".")
         indexes = (event.get(f"{name}_index") for name in ("output", "content", "summary"))
-        key = (text, *indexes)
-        if end == "delta" and isinstance(event.get("delta"), str):
-            output = self._more(key, event.pop("delta"), json="arguments" in text)
+        key = (prefix, *indexes)
+        if suffix == "delta" and isinstance(event.get("delta"), str):
+            output = self._more(key, event.pop("delta"), json="arguments" in prefix)
             self._latest[key] = event
             yield self._numbered({**self._whole(event), "delta": output})
             return
@@ -366,7 +366,7 @@ def _strip_finish_reason(parsed: list[Event], natives: list[Native]) -> list[Eve
 
 
 def _name(body: Json, event: Native) -> bytes:
-    """The name of an event, which is its type."""
+    """Returns the SSE event name: the body's ``type``, or the original name if it has none."""
     return str(body["type"]).encode() if "type" in body else event.name
 
 

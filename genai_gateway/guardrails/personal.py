@@ -1,4 +1,4 @@
-"""Detects personal data by patterns: addresses, and numbers with checksums or rules."""
+"""Detects personal data (PII) with regular expressions and checksum validation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 
 from tondo.genai_gateway.guardrails.detector import Pattern, PatternDetector
 
-# A finding has no digits or letters next to it, else it is part of something longer. Only ASCII
+# A match next to a letter or digit is part of a longer token and is ignored. Only ASCII
 # counts, because Chinese and Japanese put no spaces around numbers.
 _NOT_BEFORE = r"(?<![A-Za-z0-9])"
 _NOT_AFTER = r"(?![A-Za-z0-9])"
@@ -43,7 +43,7 @@ _PHONE = re.compile(
     r"(?:x\d{1,6})?(?<=\d)(?![A-Za-z0-9\-])"
 )
 
-# The first digits of card issuers, and the lengths of their numbers.
+# Issuer prefixes and their valid card number lengths.
 _CARD_LENGTHS: tuple[tuple[str, tuple[int, ...]], ...] = (
     (r"4", (16, 19)),
     (r"5[1-5]|222[1-9]|22[3-9]|2[3-6]|27[01]|2720", (16,)),
@@ -66,16 +66,16 @@ _IBANS = frozenset(_IBAN_LENGTHS.split())
 
 
 def luhn(text: str) -> bool:
-    """Whether the digits have the check digit of a payment card (ISO/IEC 7812)."""
+    """Validates a payment card number's Luhn checksum (ISO/IEC 7812)."""
     digits = [int(c) for c in reversed(text) if c.isdigit()]
     doubled = [d * 2 - 9 if d > 4 else d * 2 for d in digits[1::2]]
     return 12 <= len(digits) <= 19 and (sum(digits[::2]) + sum(doubled)) % 10 == 0
 
 
 def card(text: str) -> bool:
-    """Whether a number has the length and the check digit of its card issuer."""
+    """Validates a card number's issuer prefix, length and Luhn checksum."""
     digits = "".join(c for c in text if c.isdigit())
-    lengths = next((n for mark, n in _CARD_LENGTHS if re.match(mark, digits)), ())
+    lengths = next((n for prefix, n in _CARD_LENGTHS if re.match(prefix, digits)), ())
     return len(digits) in lengths and luhn(digits)
 
 
@@ -88,7 +88,7 @@ def iban(text: str) -> bool:
 
 
 def ssn(text: str) -> bool:
-    """Whether a number can be a US social security number (rules of the SSA since 2011)."""
+    """Validates a US Social Security number against the SSA's 2011 rules."""
     area, group, serial = text[:3], text[4:6], text[7:]
     return area not in ("000", "666") and area < "900" and group != "00" and serial != "0000"
 
@@ -105,7 +105,7 @@ def ip_address(text: str) -> bool:
 
 
 def phone(text: str) -> bool:
-    """Whether a number has 7 to 15 digits (E.164), or 9 to 11 without a country code."""
+    """Checks a phone number's length: 7 to 15 digits (E.164), or 9 to 11 in national format."""
     low, high = (9, 11) if text.startswith(("0", "(0")) and text[:3] != "001" else (7, 15)
     return low <= sum(c.isdigit() for c in text.partition("x")[0]) <= high
 
@@ -123,8 +123,8 @@ KINDS = ("card", "email", "iban", "ip", "phone", "ssn")
 
 _PREFILTER = re.compile(r"[0-9@]|::")
 
-# The beginning of a finding at the end of a text: groups of an IBAN, an address, or else the last
-# run of words and groups of digits.
+# Matches a possibly incomplete finding at the end of the text: a partial IBAN, a partial email
+# address, or a trailing run of words and digit groups.
 _OPEN_TAIL = re.compile(
     r"(?:[A-Za-z]{2}\d{2}(?: ?[A-Za-z0-9]){0,30} ?"
     rf"|{_USER}+@(?:[\w\-]{{1,63}}\.){{0,6}}[\w\-]{{0,63}}"

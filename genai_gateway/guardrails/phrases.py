@@ -1,4 +1,4 @@
-"""Detects blocked phrases, in any case and with any spacing."""
+"""Detects blocked phrases, ignoring case and whitespace differences."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _MAX_SPACES = 4
 
 
 class PhraseDetector(Detector):
-    """Finds phrases as whole words, in any case, with any spacing between the words."""
+    """Matches phrases on word boundaries, ignoring case and whitespace differences."""
 
     def __init__(self, phrases: Iterable[str]) -> None:
         words = [phrase.split() for phrase in phrases]
@@ -26,15 +26,17 @@ class PhraseDetector(Detector):
     def find(self, text: str) -> list[Finding]:
         # A search for substrings quickly excludes most phrases.
         folded = _normalize(text)
-        likely = [each for phrase, each in self._expressions.items() if phrase in folded]
-        matches = [match for expression in likely for match in expression.finditer(text)]
+        candidates = [each for phrase, each in self._expressions.items() if phrase in folded]
+        matches = [match for expression in candidates for match in expression.finditer(text)]
         return without_overlaps([Finding("PHRASE", *match.span()) for match in matches])
 
     def open_from(self, text: str) -> int:
         # A complete phrase at the end counts too: it may be part of a longer word.
         start = max(0, len(text) - self.longest - 1)
-        open_ = (n for n in range(start, len(text)) if _normalize(text[n:]) in self._prefixes)
-        return next(open_, len(text))
+        partial_starts = (
+            n for n in range(start, len(text)) if _normalize(text[n:]) in self._prefixes
+        )
+        return next(partial_starts, len(text))
 
     def is_innocent(self, text: str) -> bool:
         return self._starts.search(text) is None
@@ -47,14 +49,14 @@ def _normalize(text: str) -> str:
 
 
 def _start(phrase: str) -> str:
-    """An expression for the first two letters of a phrase; the text may end after the first."""
+    """Returns a regex for a phrase's first two characters, or its first at the end of input."""
     before = r"(?<![A-Za-z0-9])" if phrase[0].isascii() and phrase[0].isalnum() else ""
     second = re.escape(phrase[1]) if phrase[1:].strip() and phrase[1] != " " else r"[\s\S]"
     return rf"{before}{re.escape(phrase[0])}(?:{second}|\Z)"
 
 
 def _expression(words: list[str]) -> re.Pattern[str]:
-    """An expression for a phrase; only whole words match if they are ASCII."""
+    """Compiles a case-insensitive regex for a phrase, with ASCII word boundaries."""
     first, last = words[0][0], words[-1][-1]
     before = r"(?<![A-Za-z0-9])" if first.isascii() and first.isalnum() else ""
     after = r"(?![A-Za-z0-9])" if last.isascii() and last.isalnum() else ""

@@ -1,8 +1,8 @@
-"""Replaces values in a conversation by placeholders, and restores them.
+"""Replaces sensitive values with placeholders in requests and restores them in responses.
 
 A placeholder such as ``ANONYMIZED_EMAIL_0`` is one word, which models copy faithfully and which
 needs no escapes in JSON. Placeholders are numbered by first occurrence in the conversation, so a
-value has the same one in every turn.
+value maps to the same placeholder in every turn.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ MARK = "ANONYMIZED"
 
 
 class Vault:
-    """The placeholders of one exchange. ``mark`` must not occur in the conversation itself."""
+    """Maps one request's redacted values to placeholders and back.
+
+    ``mark`` is the placeholder prefix. It must not occur in the conversation itself.
+    """
 
     def __init__(self, mark: str = MARK) -> None:
         self._mark = mark
@@ -91,7 +94,7 @@ class Vault:
 
 
 class Restorer:
-    """Restores one channel of a stream, holding back no more than the longest placeholder."""
+    """Restores placeholders in streamed text, buffering any that are split across chunks."""
 
     __slots__ = ("_held", "_restore", "_vault")
 
@@ -101,13 +104,13 @@ class Restorer:
         self._restore: Callable[[str], str] = vault.restore_json if json else vault.restore
 
     def feed(self, text: str) -> str:
-        """Adds text, and returns what may be sent now."""
+        """Consumes a chunk and returns the restored text that is ready to send."""
         text = self._held + text
         cut = self._vault.open_from(text)
         self._held = text[cut:]
         return self._restore(text[:cut])
 
     def end(self) -> str:
-        """Returns the text that was held back."""
+        """Flushes the buffer and returns the remaining restored text."""
         rest, self._held = self._restore(self._held), ""
         return rest

@@ -1,4 +1,4 @@
-"""Guardrail policies as data: their steps, what each one scans, and its action."""
+"""Defines guardrail policies and parses them from the configuration."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _SIDES: dict[str, tuple[str, ...]] = {
     "phrases": ("input", "output"),
     "topics": ("input",),
 }
-# These steps judge whole texts, so they cannot scan streams.
+# These steps need the full text, so they cannot scan streams.
 _INPUT_ONLY = frozenset({"entities", "injection", "topics"})
 _THRESHOLDS = {"topics": DEFAULT_THRESHOLD}
 _KINDS = {"entities": (ENTITIES, ("person",))}
@@ -47,12 +47,16 @@ SHADOW = "shadow"
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One step of a policy. ``on`` says whether it scans the ``input``, the ``output`` or both.
+    """A single check in a guardrail policy.
 
-    ``kinds`` are kinds of personal data or of entities; ``model`` finds the latter. ``phrases`` are
-    the blocked phrases, ``topics`` the examples of each topic, which the model in ``minilm_folder``
-    compares. ``threshold`` is the score (0 to 1) from which a text counts as an injection, or as
-    part of a topic.
+    Attributes:
+        on: The sides to scan: ``input``, ``output`` or both.
+        kinds: The types of personal data or named entities to detect.
+        phrases: The phrases to block.
+        threshold: The minimum score (0 to 1) for an injection or topic match.
+        model: The spaCy model for named entity recognition.
+        topics: Example sentences for each blocked topic.
+        minilm_folder: The directory of the embedding model used to match topics.
     """
 
     kind: Kind
@@ -67,17 +71,17 @@ class Step:
 
     @property
     def acts(self) -> bool:
-        """Whether the step changes or refuses anything."""
+        """Whether the step redacts or rejects content instead of only flagging it."""
         return self.action != "flag"
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """A versioned list of steps.
+    """A named, versioned list of guardrail steps.
 
-    ``unread`` says whether content that the gateway cannot scan (images, token numbers, parts of an
-    unknown type) is refused, or passed and noted in the audit log. ``check_schema`` refuses answers
-    that violate the JSON schema of their request.
+    ``unread`` controls content that cannot be scanned, such as images and token IDs: ``refuse``
+    rejects it, and ``pass`` allows it and records it in the audit log. If ``check_schema`` is set,
+    responses that violate the request's JSON schema are rejected.
     """
 
     name: str
@@ -88,16 +92,16 @@ class Policy:
 
     @property
     def label(self) -> str:
-        """Name and version, as in the audit log and in metrics."""
+        """The ``name@version`` label used in the audit log and metrics."""
         return f"{self.name}@{self.version}"
 
     def on(self, side: str) -> tuple[Step, ...]:
-        """The steps that scan one side, in order."""
+        """Returns the steps that apply to ``side`` (``input`` or ``output``), in order."""
         return tuple(step for step in self.steps if side in step.on)
 
 
 def read_policy(name: str, fields: Fields, minilm_folder: str = "") -> Policy:
-    """Reads a policy. Raises BadRequest, which names the wrong setting."""
+    """Parses a policy's configuration. Raises BadRequest if a setting is invalid."""
     shadow = bool(fields.flag("shadow"))
     unread = fields.text("unread", "refuse")
     if unread not in ("refuse", "pass"):
@@ -122,7 +126,7 @@ def _step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
         raise fields.wrong("action", ", ".join(_ACTIONS[kind]), action)
     for name, kinds in _USED_BY.items():
         if kind not in kinds and fields.data.get(name) is not None:
-            _log.warning("%s has no effect on the step %s", fields.place(name), kind)
+            _log.warning("%s has no effect on the %s step", fields.place(name), kind)
     is_shadow = bool(fields.flag(SHADOW)) or shadow
     threshold = fields.number("threshold", most=1.0)
     step = Step(
@@ -148,9 +152,9 @@ def _sides(fields: Fields, kind: str) -> tuple[str, ...]:
     sides = _choose(fields, "on", ("input", "output"), _SIDES[kind])
     if kind in _INPUT_ONLY and "output" in sides:
         path = fields.place("on")
-        message = f"{path}: the step {kind} cannot scan answers"
+        message = f"{path}: the {kind} step cannot scan responses"
         if kind != "injection":  # release 0.1 accepts it there, so startup must not fail
-            raise BadRequest(message, "Remove this setting: the default is input.", path)
+            raise BadRequest(message, "Remove this setting to scan only the input.", path)
         _log.warning("%s; only the input is scanned", message)
         return tuple(side for side in sides if side != "output")
     return sides
@@ -166,14 +170,14 @@ def _topics(fields: Fields) -> dict[str, tuple[str, ...]]:
         or not all(topics.values())
         or not all(isinstance(s, str) and s.strip() for s in sentences)
     ):
-        raise fields.wrong("topics", "names, each with a list of examples", dict(topics))
+        raise fields.wrong("topics", "a mapping of names to lists of examples", dict(topics))
     return topics
 
 
 def _choose(
     fields: Fields, name: str, choices: tuple[str, ...], default: tuple[str, ...]
 ) -> tuple[str, ...]:
-    chosen = fields.items(name, list(default))
-    if not chosen or not set(chosen) <= set(choices):
-        raise fields.wrong(name, f"one or more of {', '.join(choices)}", chosen)
-    return tuple(chosen)
+    values = fields.items(name, list(default))
+    if not values or not set(values) <= set(choices):
+        raise fields.wrong(name, f"one or more of {', '.join(choices)}", values)
+    return tuple(values)

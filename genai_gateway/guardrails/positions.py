@@ -116,14 +116,15 @@ def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
 
 def _replace_if_changed(value: _T, fields: dict[str, Any]) -> _T:
     """Replaces dataclass fields, skipping the slow copy if nothing changes."""
-    new = {name: field for name, field in fields.items() if field != getattr(value, name)}
-    return replace(value, **new) if new else value  # type: ignore[type-var]
+    changes = {name: field for name, field in fields.items() if field != getattr(value, name)}
+    return replace(value, **changes) if changes else value  # type: ignore[type-var]
 
 
 def walk_json(value: Any, change: JsonChange) -> Any:
-    """Applies ``change`` to every string, key and number in JSON.
+    """Applies ``change`` recursively to every string, key and number in a JSON value.
 
-    A number remains one if its digits do not change. Only the digits before a decimal point count.
+    For a number, the integer part is passed as a string. If it comes back unchanged, the original
+    number is preserved.
     """
     if isinstance(value, str):
         return change(value)
@@ -139,9 +140,10 @@ def walk_json(value: Any, change: JsonChange) -> Any:
 
 
 def change_json_text(text: str, change: JsonChange) -> str:
-    """Applies ``change`` to the values in JSON text, or to the text itself if it is not JSON.
+    """Applies ``change`` to the values in a JSON string, or to the whole string if not JSON.
 
-    If nothing changes, the text keeps its format, unless repeated keys hide values in it.
+    The original formatting is preserved if nothing changes. JSON with duplicate keys is always
+    reserialized, because the shadowed values have not been scanned.
     """
     try:
         value = orjson.loads(text)
@@ -154,7 +156,7 @@ def change_json_text(text: str, change: JsonChange) -> str:
 
 
 def _repeats_keys(text: str) -> bool:
-    """Whether an object has a key twice: JSON parsers return only the last value."""
+    """Checks JSON for duplicate keys, whose earlier values a parser would silently drop."""
     repeated = False
 
     def check_pairs(pairs: list[tuple[str, Any]]) -> None:
@@ -176,16 +178,16 @@ def _message(message: Message, path: str, visitor: Visitor) -> Message:
 
 
 def _parts(parts: tuple[Part, ...], path: str, visitor: Visitor) -> tuple[Part, ...]:
-    changed = tuple(_part(part, path, visitor) for part in parts)
-    before = ""
-    for part in changed:
+    new_parts = tuple(_part(part, path, visitor) for part in parts)
+    preceding_text = ""
+    for part in new_parts:
         if not isinstance(part, Text):
-            before = ""
+            preceding_text = ""
             continue
-        if before:
-            visitor.seam(before, part.text, path)
-        before = (before + part.text)[-MAX_FINDING_LENGTH:]
-    return changed
+        if preceding_text:
+            visitor.seam(preceding_text, part.text, path)
+        preceding_text = (preceding_text + part.text)[-MAX_FINDING_LENGTH:]
+    return new_parts
 
 
 def _part(part: Part, path: str, visitor: Visitor) -> Part:
@@ -237,12 +239,12 @@ def is_media_url(text: str) -> bool:
 
 
 def _visit_name_or_text(
-    has_form: Callable[[str], object], value: str, path: str, visitor: Visitor
+    matches_format: Callable[[str], object], value: str, path: str, visitor: Visitor
 ) -> str:
     """Visits a value as an identifier if it has the expected format, otherwise as free text."""
     if not value:
         return value
-    return visitor.name(value, path) if has_form(value) else visitor.text(value, path)
+    return visitor.name(value, path) if matches_format(value) else visitor.text(value, path)
 
 
 def _effort(effort: str | None, visitor: Visitor) -> str | None:

@@ -14,17 +14,17 @@ from tondo.genai_gateway.guardrails.detector import (
     run_detectors,
 )
 
-# Three characters, each written as an escape.
+# Detectors look back three characters, and each may be a six-character escape sequence.
 _CONTEXT = 18
 Replace = Callable[[Finding, str], str]
 _PARTIAL_ESCAPE = re.compile(r"\\(?:u[0-9A-Fa-f]{0,3})?\Z")
 
 
 class Scanner:
-    """Scans one channel of a stream, and holds back what may still become a finding.
+    """Scans streamed text, buffering any tail that could be the start of a finding.
 
-    ``replace`` returns the replacement for a finding. If it raises Blocked, the text before the
-    finding may still be sent, ``blocked`` is the error, and nothing follows.
+    ``replace`` returns the replacement for a finding. If it raises Blocked, the scanner returns the
+    text before the finding, stores the error in ``blocked`` and discards further input.
     """
 
     __slots__ = ("_before", "_detectors", "_held", "_replace", "blocked")
@@ -38,7 +38,7 @@ class Scanner:
         self.blocked: Blocked | None = None
 
     def feed(self, text: str) -> str:
-        """Adds text, and returns what may be sent now."""
+        """Consumes a chunk and returns the text that is safe to send."""
         if self.blocked is not None:
             return ""
         self._held += text
@@ -49,7 +49,7 @@ class Scanner:
         return self._release(_safe_prefix_length(self._held, self._detectors))
 
     def end(self) -> str:
-        """Returns the text that was held back."""
+        """Scans and returns the remaining buffered text."""
         return self._release(len(self._held))
 
     def _release(self, cut: int) -> str:
@@ -89,8 +89,8 @@ def _is_clean(text: str, detectors: Sequence[Detector]) -> bool:
 
 def _safe_prefix_length(text: str, detectors: Sequence[Detector]) -> int:
     """Returns the length of the prefix that later text cannot turn into a finding."""
-    half = _PARTIAL_ESCAPE.search(text)
-    text = text[: half.start()] if half else text
+    partial_escape = _PARTIAL_ESCAPE.search(text)
+    text = text[: partial_escape.start()] if partial_escape else text
     normalized = normalize_text(text)
     open_from = min((d.open_from(normalized) for d in detectors), default=len(normalized))
     return open_from if normalized is text else original_offsets(text)[open_from]

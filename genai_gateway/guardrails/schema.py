@@ -16,7 +16,7 @@ from tondo.genai_gateway.conversation import Answer, ChatRequest, Json, Text
 from tondo.genai_gateway.errors import BadRequest, Blocked
 from tondo.genai_gateway.events import Event, Finished, TextDelta
 
-_HINT = "Retry, relax the schema, or use a model that follows schemas."
+_HINT = "Retry, relax the schema, or use a model that supports structured output."
 # Keywords that cannot be checked if a schema names properties by patterns.
 _PATTERN_KEYWORDS = ("patternProperties", "additionalProperties")
 
@@ -54,7 +54,7 @@ _Validator = validators.extend(
 
 
 class SchemaCheck:
-    """Checks the text of each choice, except those that call tools or were cut off."""
+    """Validates responses against a JSON schema, skipping tool calls and truncated output."""
 
     def __init__(self, schema: Json) -> None:
         try:
@@ -71,9 +71,10 @@ class SchemaCheck:
 
     @classmethod
     def of(cls, request: ChatRequest) -> SchemaCheck | None:
-        """The check for a request; None if it sets no output format.
+        """Returns the validator for a request, or None if it specifies no output format.
 
-        Patterns are ignored, because a client's could block the event loop for hours.
+        Regex constraints are ignored, because an untrusted regex could block the event loop for
+        hours.
         """
         if request.output is None:
             return None
@@ -87,7 +88,7 @@ class SchemaCheck:
         return answer
 
     def event(self, event: Event) -> None:
-        """Adds an event of a stream. Raises Blocked at the end of a choice that is invalid."""
+        """Consumes a stream event. Raises Blocked if a finished choice violates the schema."""
         if isinstance(event, TextDelta):
             self._words.setdefault(event.choice, []).append(event.text)
         elif isinstance(event, Finished) and event.stop == "stop":
@@ -115,14 +116,14 @@ class SchemaCheck:
             ) from None
         except (Unresolvable, RecursionError):
             raise BadRequest(
-                "the response schema refers to another document, or too often to itself",
+                "the response schema has an unresolvable reference or too many nested references",
                 "Put referenced schemas under $defs.",
                 "response_format",
             ) from None
 
 
 def without_patterns(schema: Any) -> Any:
-    """Removes regular expressions at every depth of a schema, as references can point anywhere."""
+    """Recursively strips regex constraints from a schema, including any ``$ref`` targets."""
     if isinstance(schema, list):
         return [without_patterns(item) for item in schema]
     if not isinstance(schema, dict):

@@ -1,7 +1,7 @@
 """Provider schema keywords that guardrails skip when they appear in their expected fields.
 
 For requests this is an allowlist: everything else is scanned as text. It contains only keywords
-that the surfaces parse.
+that the gateway parses.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ stop_reason system_fingerprint thought_signature tool_call_id tool_use_id type
 """
 
 EFFORTS = frozenset(_EFFORTS.split())
-# The fields of requests that the surfaces read. All others hold data, and so do their names.
+# Request fields that the gateway parses. For any other field, both key and value are scanned.
 REQUEST_FIELDS = frozenset(_REQUEST_FIELDS.split())
-# The words that the surfaces read in some of these fields.
+# Enum values that are exempt from scanning when they appear in one of WORD_FIELDS.
 REQUEST_WORDS = frozenset(_REQUEST_WORDS.split()) | EFFORTS
 WORD_FIELDS = frozenset(
     {"effort", "format", "reasoning_effort", "role", "status", "tool_choice", "type"}
 )
-# The fields of requests that hold names, if they were checked as such.
+# Request fields that contain identifiers, which are checked but never redacted.
 REQUEST_NAMES = frozenset(_REQUEST_NAMES.split())
-# The fields of requests that may hold the bytes of media.
+# Request fields that may contain base64-encoded media.
 MEDIA_FIELDS = frozenset({"data", "file_data", "image_url", "url"})
-# Known fields, on both sides, whose values are data throughout.
+# Request and response fields that contain arbitrary JSON, which is scanned in full.
 DATA_FIELDS = frozenset({"input_schema", "metadata", "parameters", "schema"})
 # Tool arguments written by the model. Their keys are scanned too.
 ARGUMENTS = frozenset({"arguments", "input", "args"})
-# The fields of answers whose values clients need back as they were.
+# Response fields that must reach the client unchanged.
 ANSWER_NAMES = frozenset(_ANSWER_NAMES.split())

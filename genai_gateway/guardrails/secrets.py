@@ -1,4 +1,4 @@
-"""Detects secrets by the formats that their issuers use."""
+"""Detects API keys, tokens and other secrets by their vendor-specific formats."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _RANDOM = re.compile(r"[A-Z0-9]")
 
 
 def _is_random(text: str) -> bool:
-    """Whether a word has a capital or a digit, unlike a CSS class such as ``sk-cube-grid``."""
+    """Checks for an uppercase letter or digit, to rule out CSS classes like ``sk-cube-grid``."""
     return _RANDOM.search(text) is not None
 
 
@@ -66,17 +66,17 @@ _ALNUM = string.ascii_letters + string.digits
 
 
 class SecretsDetector(PatternDetector):
-    """Finds secrets.
+    """Detects API keys, tokens, URL passwords and private keys.
 
-    On streams, it holds back only words with a mark, or with the beginning of one at the end: no
-    other word can become a secret.
+    When streaming, a word is buffered only if it contains a known secret prefix, such as ``ghp_``,
+    or ends with part of such a prefix.
     """
 
     def open_from(self, text: str) -> int:
         start = super().open_from(text)
         tail = text[start:]
-        begun = _PARTIAL_MARK.search(tail) is not None
-        return start if begun or _ANY_MARK.search(tail) else len(text)
+        has_partial_prefix = _PARTIAL_MARK.search(tail) is not None
+        return start if has_partial_prefix or _ANY_MARK.search(tail) else len(text)
 
     def is_innocent(self, text: str) -> bool:
         if _MARK_CHARACTERS.search(text):
@@ -84,14 +84,14 @@ class SecretsDetector(PatternDetector):
         return text[len(text.rstrip(_ALNUM)) :] not in _MARK_PREFIXES
 
 
-def _compile(mark: str, expression: str) -> re.Pattern[str]:
-    return re.compile((_NOT_BEFORE if mark[0] not in "-:" else "") + expression)
+def _compile(prefix: str, expression: str) -> re.Pattern[str]:
+    return re.compile((_NOT_BEFORE if prefix[0] not in "-:" else "") + expression)
 
 
 def secrets_detector() -> SecretsDetector:
-    """A detector for secrets."""
+    """Creates a detector for all supported secret formats."""
     patterns = [
-        Pattern(kind, _compile(mark, expression), mark, _VALIDATORS.get(kind))
-        for kind, mark, expression in _MARKS
+        Pattern(kind, _compile(prefix, expression), prefix, _VALIDATORS.get(kind))
+        for kind, prefix, expression in _MARKS
     ]
     return SecretsDetector(patterns, None, _OPEN_TAIL)

@@ -33,10 +33,10 @@ from tondo.genai_gateway.guardrails.topics import TopicClassifier
 _HINTS = {
     "pii": "Remove personal data from the request.",
     "entities": "Remove names from the request.",
-    "secrets": "Remove secrets from the request, and rotate those that you sent.",
+    "secrets": "Remove secrets from the request, and rotate any that were exposed.",
     "injection": "Remove text that tells the model to ignore its instructions.",
-    "phrases": "Avoid this subject, which the operator has blocked.",
-    "topics": "Avoid this subject, which the operator has blocked.",
+    "phrases": "The operator has blocked this subject. Remove it from the request.",
+    "topics": "The operator has blocked this subject. Remove it from the request.",
 }
 # The fields that whole-text steps scan. Prompts and retrieval can bring injections into the
 # instructions too. Topics are allowed there, because operators may have to mention them.
@@ -51,7 +51,7 @@ Find = Callable[[str], list[Finding]]
 
 
 class FindingCache:
-    """Caches the findings in each text, because every turn sends the whole conversation again.
+    """An LRU cache of scan results, which avoids rescanning the chat history on every turn.
 
     It stores digests, never the text. Strings shorter than ``min_length`` are not cached. Two
     threads may scan the same text at the same time.
@@ -91,13 +91,13 @@ class ReadyStep:
 
     @classmethod
     def of(cls, step: Step) -> ReadyStep:
-        """Prepares a step."""
+        """Compiles a policy step, loading its detector or classifier."""
         if step.kind == "topics":
-            topic_of = TopicClassifier(step.topics, step.threshold, step.minilm_folder)
-            return cls(step, FindingCache(partial(_classify, topic_of)))
+            classifier = TopicClassifier(step.topics, step.threshold, step.minilm_folder)
+            return cls(step, FindingCache(partial(_classify, classifier)))
         if step.kind == "injection":
-            judge = partial(_classify, partial(_injection, threshold=step.threshold))
-            return cls(step, FindingCache(judge, min_length=_MIN_CACHED_LENGTH))
+            detect = partial(_classify, partial(_injection, threshold=step.threshold))
+            return cls(step, FindingCache(detect, min_length=_MIN_CACHED_LENGTH))
         detector = _detector(step)
         min_length = 0 if step.kind == "entities" else _MIN_CACHED_LENGTH
         return cls(
@@ -119,9 +119,9 @@ class ReadyStep:
         return self.detector is not None and self.step.acts and self.step.kind != "entities"
 
 
-def _classify(kind_of: Callable[[str], str], text: str) -> list[Finding]:
-    """Returns a finding that spans the whole text if ``kind_of`` assigns it a kind."""
-    kind = kind_of(text)
+def _classify(classifier: Callable[[str], str], text: str) -> list[Finding]:
+    """Returns a finding that spans the whole text if ``classifier`` assigns it a kind."""
+    kind = classifier(text)
     return [Finding(kind, 0, len(text))] if kind else []
 
 
@@ -163,17 +163,17 @@ class Report:
 
 
 class Guard:
-    """A policy, compiled once."""
+    """A compiled guardrail policy, reused across requests."""
 
     def __init__(self, policy: Policy) -> None:
         self.policy = policy
         self.input = tuple(ReadyStep.of(step) for step in policy.on("input"))
         self.output = tuple(ReadyStep.of(step) for step in policy.on("output"))
-        self.slow = any(ready.slow for ready in self.input)
+        self.slow = any(rule.slow for rule in self.input)
 
 
 class InputVisitor(Visitor):
-    """Applies the input steps to every text of a request. Raises Blocked."""
+    """Applies a policy's input steps to each string in a request. Raises Blocked."""
 
     def __init__(self, guard: Guard, vault: Vault, report: Report) -> None:
         self._guard = guard
@@ -183,25 +183,27 @@ class InputVisitor(Visitor):
     def text(self, text: str, place: str) -> str:
         self._report.texts += 1
         self._report.characters += len(text)
-        for ready in self._guard.input:
-            if ready.detector is not None or place.startswith(_SCANNED_FIELDS[ready.step.kind]):
-                text = self._apply(ready, text, place)
+        for rule in self._guard.input:
+            if rule.detector is not None or place.startswith(_SCANNED_FIELDS[rule.step.kind]):
+                text = self._apply(rule, text, place)
         return text
 
     def name(self, text: str, place: str) -> str:
-        for ready in self._guard.input:
-            if ready.detector is not None and ready.is_conclusive:
-                self._refuse_any(ready.step, run_detectors((ready.detector,), text), place)
+        for rule in self._guard.input:
+            if rule.detector is not None and rule.is_conclusive:
+                self._refuse_any(rule.step, run_detectors((rule.detector,), text), place)
         return text
 
     def seam(self, before: str, after: str, place: str) -> None:
-        for ready in self._guard.input:
-            if ready.detector is None or not ready.is_conclusive:
+        for rule in self._guard.input:
+            if rule.detector is None or not rule.is_conclusive:
                 continue
-            longest = ready.detector.longest
+            longest = rule.detector.longest
             window, edge = before[-longest:] + after[:longest], len(before[-longest:])
-            across = [f for f in run_detectors((ready.detector,), window) if f.start < edge < f.end]
-            self._refuse_any(ready.step, across, f"{place}, across two parts")
+            findings = [
+                f for f in run_detectors((rule.detector,), window) if f.start < edge < f.end
+            ]
+            self._refuse_any(rule.step, findings, f"{place}, across two parts")
 
     def unread(self, what: str, place: str) -> None:
         self._report.unread[what] += 1
@@ -209,11 +211,11 @@ class InputVisitor(Visitor):
             raise Blocked(
                 f"the policy {self._guard.policy.label} refuses content that it cannot scan:"
                 f" {what} in {place}",
-                "Send text, or use a model whose policy has unread: pass.",
+                "Send only text, or use a model whose policy sets `unread: pass`.",
             )
 
-    def _apply(self, ready: ReadyStep, text: str, path: str) -> str:
-        step, findings = ready.step, ready.find(text)
+    def _apply(self, rule: ReadyStep, text: str, path: str) -> str:
+        step, findings = rule.step, rule.find(text)
         if not findings:
             return text
         for finding in findings:
@@ -231,13 +233,13 @@ class InputVisitor(Visitor):
 
 
 class OutputVisitor(Visitor):
-    """Applies the output steps to a complete answer, and restores the values of placeholders."""
+    """Applies a policy's output steps to a complete response and restores placeholders."""
 
     def __init__(self, guard: Guard, vault: Vault, report: Report) -> None:
         self._steps = [
-            (ready.detector, _replacement(guard.policy, ready.step, report, json=False))
-            for ready in guard.output
-            if ready.detector is not None
+            (rule.detector, _replacement(guard.policy, rule.step, report, json=False))
+            for rule in guard.output
+            if rule.detector is not None
         ]
         self._vault = vault
         self._report = report
@@ -252,14 +254,14 @@ class OutputVisitor(Visitor):
         return self._vault.restore(text)
 
     def seam(self, before: str, after: str, place: str) -> None:
-        """Does nothing: clients show the parts of an answer separately."""
+        """Does nothing, because clients display response parts separately."""
 
     def unread(self, what: str, place: str) -> None:
         self._report.unread[what] += 1
 
 
 class StreamFilter:
-    """Filters one stream. After a ``failure``, nothing more may be sent to the client."""
+    """Base class for stream guardrails. The stream must stop once ``failure`` is set."""
 
     def __init__(
         self, guard: Guard, vault: Vault, report: Report, check: SchemaCheck | None
@@ -282,29 +284,29 @@ class StreamFilter:
 
 
 class Channel:
-    """Filters one channel of a streamed response.
+    """Scans one streamed text field, then restores its placeholders.
 
-    It scans the model's own text, and then restores the values of placeholders. If a step refuses,
-    ``blocked`` is the error: what ``feed`` or ``end`` returned may still be sent, but nothing more.
+    If a step rejects the text, the error is stored in ``blocked``. Text already returned by
+    ``feed`` or ``end`` is safe to send, but the stream must then stop.
     """
 
     __slots__ = ("_restorer", "_scanners", "blocked")
 
     def __init__(self, guard: Guard, vault: Vault, report: Report, json: bool) -> None:
         self._scanners = [
-            Scanner((ready.detector,), _replacement(guard.policy, ready.step, report, json))
-            for ready in guard.output
-            if ready.detector is not None
+            Scanner((rule.detector,), _replacement(guard.policy, rule.step, report, json))
+            for rule in guard.output
+            if rule.detector is not None
         ]
         self._restorer = Restorer(vault, json) if len(vault) else None
         self.blocked: Blocked | None = None
 
     def feed(self, text: str) -> str:
-        """Adds text, and returns what may be sent now."""
+        """Consumes a chunk and returns the text that is safe to send."""
         return self._filter(text, ending=False)
 
     def end(self) -> str:
-        """Returns the text that was held back."""
+        """Filters and returns the remaining buffered text."""
         return self._filter("", ending=True)
 
     def _filter(self, text: str, ending: bool) -> str:

@@ -1,4 +1,4 @@
-"""Finds the topic of a text by its similarity to examples, with all-MiniLM-L6-v2.
+"""Classifies text by topic, using all-MiniLM-L6-v2 similarity to example sentences.
 
 Embeddings separate topics like medicine and law well. They cannot separate a question from its
 opposite (docs/gateway.md), but that is not needed here.
@@ -14,7 +14,7 @@ _CHUNK_CHARS = 800
 
 
 class TopicClassifier:
-    """Names the topic with the most similar example, if its similarity reaches the threshold."""
+    """A nearest-neighbor topic classifier with a minimum cosine similarity."""
 
     def __init__(
         self, topics: Mapping[str, tuple[str, ...]], threshold: float, minilm_folder: str = ""
@@ -31,14 +31,14 @@ class TopicClassifier:
 
     def __call__(self, text: str) -> str:
         """Returns the closest topic, or an empty string if none reaches the threshold."""
-        best, closest = self._threshold, ""
-        for piece in _chunks(text):
-            vector = self._model.embed(self._model.tokens(piece))
+        best_similarity, best_topic = self._threshold, ""
+        for chunk in _chunks(text):
+            vector = self._model.embed(self._model.tokens(chunk))
             for topic, example in self._examples:
                 similarity = float(vector @ example)
-                if similarity >= best:
-                    best, closest = similarity, topic
-        return closest
+                if similarity >= best_similarity:
+                    best_similarity, best_topic = similarity, topic
+        return best_topic
 
 
 def _chunks(text: str) -> Iterator[str]:

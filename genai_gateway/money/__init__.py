@@ -1,4 +1,4 @@
-"""Budgets and rate limits: prices, reservations and a ledger of what was spent."""
+"""Enforces budgets and rate limits using model prices, reservations and a usage ledger."""
 
 from tondo.genai_gateway.money.ledger import Batch, Grant, Ledger, Meter
 

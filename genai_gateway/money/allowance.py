@@ -1,4 +1,4 @@
-"""Holds quota blocks in a replica's memory, so that most requests need no ledger call."""
+"""Caches quota blocks in each replica, so that most requests avoid a ledger call."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ class _Block:
     used: int = 0
 
     def lacks(self, need: int) -> bool:
-        """Whether too little is left. An overspent block still covers a need of 0."""
+        """Checks whether ``need`` exceeds the remaining quota. Always False if it is 0."""
         return need > max(self.left, 0)
 
 
 @dataclass(slots=True)
 class Reservation:
-    """The amounts that are reserved for a request, by account."""
+    """The quota reserved for an in-flight request, as (meter, window, amount) tuples."""
 
     request: str
     held: list[tuple[Meter, int, int]]
@@ -42,7 +42,7 @@ class Reservation:
 
 
 class Allowance:
-    """The blocks of one replica. ``run`` reports to the ledger until it is cancelled."""
+    """Manages a replica's local quota and reports its usage to the ledger."""
 
     def __init__(self, ledger: Ledger, replica: str, clock: Clock) -> None:
         self._ledger = ledger
@@ -58,10 +58,14 @@ class Allowance:
         self._reported = 0
 
     async def reserve(self, request: str, needs: Mapping[Meter, int]) -> Reservation:
-        """Reserves amounts. Raises Limited, OutOfBudget, or Unavailable without a ledger."""
+        """Reserves quota for a request.
+
+        Raises Limited or OutOfBudget if a limit would be exceeded, or Unavailable if the ledger is
+        unreachable.
+        """
         now = self._clock.now()
         held = [(meter, meter.window(now), need) for meter, need in needs.items()]
-        # Other requests may use up the grant while this one waits; then it asks again.
+        # Other requests may use up the grant during the wait, so refill in a loop.
         while (blocks := self._find_blocks(held)) is None:
             async with self._refilling:
                 await self._refill(held, now)
@@ -74,9 +78,9 @@ class Allowance:
         return reservation
 
     def settle(self, reservation: Reservation, spent: Mapping[Unit, int]) -> int:
-        """Charges what was spent, even above the reservation, and releases the rest.
+        """Charges a request's actual usage and releases the unused part of its reservation.
 
-        Returns the money that was spent above the reservation. A second call changes nothing.
+        Returns the cost in excess of the reservation, in nano-dollars. Repeated calls do nothing.
         """
         if reservation.settled or not reservation.held:
             return 0
@@ -87,11 +91,11 @@ class Allowance:
             self._spent[meter.account, meter.unit, window] += charge
         self._opened.pop(reservation.request, None)
         self._closed.append(reservation.request)
-        money = [need for meter, _, need in reservation.held if meter.unit == "usd"]
-        return max(0, spent["usd"] - max(money, default=spent["usd"]))
+        reserved_costs = [need for meter, _, need in reservation.held if meter.unit == "usd"]
+        return max(0, spent["usd"] - max(reserved_costs, default=spent["usd"]))
 
     async def run(self) -> None:
-        """Reports to the ledger periodically."""
+        """Reports usage to the ledger periodically until canceled."""
         while True:
             await self._clock.wait(_REPORT_S)
             try:
@@ -100,7 +104,7 @@ class Allowance:
                 _log.warning("the ledger cannot be reached: %s", error)
 
     async def flush(self) -> None:
-        """Reports what happened since the last report; a report that fails is sent again."""
+        """Sends pending usage to the ledger. A failed batch is retried on the next call."""
         if self._unsent is None:
             self._unsent = self._batch()
         if self._unsent is None:
@@ -110,7 +114,7 @@ class Allowance:
         self._reported = self._clock.now()
 
     async def give_back(self) -> None:
-        """Reports everything and returns all blocks, before the replica stops."""
+        """Flushes pending usage and releases all unused quota at shutdown."""
         await self.flush()
         for block in self._blocks.values():
             block.used = -_IDLE
@@ -127,23 +131,23 @@ class Allowance:
         return blocks
 
     async def _refill(self, held: list[tuple[Meter, int, int]], now: int) -> None:
-        lacking = [
+        insufficient = [
             (meter, window, need)
             for meter, window, need in held
             if self._block(meter, window).lacks(need)
         ]
         requests = [
             BlockRequest(meter, window, shortfall, max(shortfall, _block_size(meter, need)))
-            for meter, window, need in lacking
+            for meter, window, need in insufficient
             for shortfall in [need - self._block(meter, window).left]
         ]
         if not requests:
             return
-        # If the client disconnects meanwhile, what the ledger granted is kept.
+        # Shield the call so that granted quota is not lost if the client disconnects.
         grants = await asyncio.shield(self._request_grants(requests, now))
         if grants is None:
             raise Unavailable("the ledger cannot be reached", "Try again shortly.")
-        for (meter, window, need), grant in zip(lacking, grants, strict=True):
+        for (meter, window, need), grant in zip(insufficient, grants, strict=True):
             if not grant.amount:
                 raise refusal(meter, need, self._block(meter, window).left + grant.left, now)
 
@@ -172,14 +176,14 @@ class Allowance:
         now = self._clock.now()
         returned = self._release_idle(now)
         # Most requests finish before the next report, and need no lines.
-        fresh = {request: _lines(held) for request, held in self._opened.items()}
-        quiet = now - self._reported < _HEARTBEAT or not self._blocks
-        if quiet and not (self._spent or returned or fresh or self._closed):
+        in_flight = {request: _lines(held) for request, held in self._opened.items()}
+        skip_heartbeat = now - self._reported < _HEARTBEAT or not self._blocks
+        if skip_heartbeat and not (self._spent or returned or in_flight or self._closed):
             return None
         self._number += 1
         overspend = self._take_overspend()
         spent = [Line(*key, amount) for key, amount in self._spent.items()]
-        batch = Batch(self._number, spent, returned, fresh, self._closed, overspend)
+        batch = Batch(self._number, spent, returned, in_flight, self._closed, overspend)
         self._spent, self._closed = Counter(), []
         # A reservation is reported once; the end of its request is reported in ``closed``.
         self._opened = {}
@@ -187,13 +191,13 @@ class Allowance:
 
     def _take_overspend(self) -> list[Line]:
         """Returns the spending that no block covered, and removes it from the block totals."""
-        owed: list[Line] = []
+        overspend: list[Line] = []
         for key, block in self._blocks.items():
             if block.left < 0:
-                owed.append(Line(*key, -block.left))
+                overspend.append(Line(*key, -block.left))
                 self._spent[key] += block.left
                 block.left = 0
-        return owed
+        return overspend
 
     def _release_idle(self, now: int) -> list[Line]:
         """Empties idle blocks and returns their unused amounts."""
@@ -207,18 +211,18 @@ class Allowance:
         return returned
 
 
-def refusal(meter: Meter, need: int, left: int, now: int) -> GatewayError:
-    """The error for a limit that would be exceeded."""
+def refusal(meter: Meter, need: int, remaining: int, now: int) -> GatewayError:
+    """Builds the error for a request that would exceed a budget or rate limit."""
     wait_s = (meter.window_end(now) - now) / SECOND
     if meter.unit == "usd":
         return OutOfBudget(
-            f"the budget of {meter.account} has {max(left, 0) / 1e9:.6f} USD left this month,"
+            f"the budget of {meter.account} has {max(remaining, 0) / 1e9:.6f} USD left this month,"
             f" and this request may cost {need / 1e9:.6f} USD",
-            "Lower max_tokens, wait for the next month, or ask for a larger budget.",
+            "Lower max_tokens, wait until next month, or request a budget increase.",
         )
     if need > meter.limit:
         return Limited(
-            f"the request may take {need:,} {meter.unit}; the limit of {meter.account} is"
+            f"the request may use {need:,} {meter.unit}, but {meter.account} is limited to"
             f" {meter.limit:,} per minute",
             "Lower max_tokens or shorten the conversation.",
         )

@@ -1,4 +1,4 @@
-"""The layer for budgets and rate limits: reserves before a call, and charges after it."""
+"""Enforces budgets and rate limits by reserving quota before a call and settling it after."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tondo.genai_gateway.money.tokens import estimated_tokens, max_input_tokens,
 from tondo.genai_gateway.upstreams.routing import Route, Target
 
 PriceOf = Callable[[str, str], Price | None]
-"""The price of a provider's model; None if it is unknown."""
+"""A function that returns the price for (provider, model), or None if it is unknown."""
 _T = TypeVar("_T")
 _Computed = TypeVar("_Computed", EmbeddingAnswer, RerankAnswer)
 _NO_LIMITS, ANY_PROJECT = ProjectLimits(), "*"
@@ -45,15 +45,15 @@ _NO_SPEND: Mapping[Unit, int] = {"usd": 0, "requests": 0, "tokens": 0}
 
 
 def charge_id(caller: Caller, request_id: str) -> str:
-    """The id under which a request is charged once.
+    """Returns the idempotency key used to charge a request.
 
-    Clients can choose request ids, so an id counts only within its project and key.
+    Request IDs can be chosen by clients, so they are scoped to the project and API key.
     """
     return f"{caller.project}/{caller.key}/{request_id}"
 
 
 class MeteringLayer:
-    """Applies the limits of the key, the project and the user to every exchange."""
+    """Enforces per-key, per-project and per-user limits on every request."""
 
     def __init__(
         self,
@@ -69,11 +69,15 @@ class MeteringLayer:
         self._meters: dict[Caller, tuple[Meter, ...]] = {}
 
     async def __call__(self, exchange: Exchange) -> Reply:
-        """Charges for the reply. Raises Limited, OutOfBudget; BadRequest for an unknown price."""
+        """Reserves quota, calls the next layer and charges for the actual usage.
+
+        Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
+        applies and the model's price is unknown.
+        """
         charge = charge_id(exchange.caller, exchange.id)
         needs = self._needs_of(exchange)
         if exchange.complete is not None:
-            # Features are fetched only if the budget covers what is known of the request.
+            # Check the budget against the partial request before fetching its features.
             reservation = await self._allowance.reserve(f"{charge}/prompt", needs)
             try:
                 exchange.request = await exchange.complete()
@@ -93,33 +97,37 @@ class MeteringLayer:
         request: EmbeddingRequest,
         answer: Callable[[], Awaitable[_Computed]],
     ) -> _Computed:
-        """Charges for the embeddings or scores that ``answer`` returns. Raises the same errors."""
+        """Reserves quota, runs the embedding or rerank call ``answer``, and charges for it.
+
+        Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
+        applies and the model's price is unknown.
+        """
         needs = self._needs(exchange.route, self._meters_of(exchange.caller), request)
         charge = charge_id(exchange.caller, exchange.id)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs), request)
-        computed = await bill.charge_failures(answer())
-        bill.settle_answer(computed.usage, 0)
-        return computed
+        result = await bill.charge_failures(answer())
+        bill.settle_answer(result.usage, 0)
+        return result
 
     async def count_request(self, request_id: str, caller: Caller) -> None:
-        """Counts a request that costs no money. Raises Limited."""
+        """Counts a free request against the rate limits. Raises Limited if one is exceeded."""
         needs = {meter: 1 for meter in self._meters_of(caller) if meter.unit == "requests"}
         reservation = await self._allowance.reserve(charge_id(caller, request_id), needs)
         self.settle(reservation, 0, Usage())
 
     def cost(self, target: Target | None, usage: Usage) -> int:
-        """The cost of a turn in nano-dollars; 0 without a target or with an unknown price."""
+        """Returns the cost in nano-dollars, or 0 if the target is None or has no known price."""
         if target is None:
             return 0
         price = self._price_of(target.provider, target.model)
         return price.of(usage) if price is not None else 0
 
     def knows_price(self, target: Target | None) -> bool:
-        """Whether the cost of a target's turns is known."""
+        """Checks whether a price is available for the target model."""
         return target is not None and self._price_of(target.provider, target.model) is not None
 
     def settle(self, reservation: Reservation, cost: int, usage: Usage) -> int:
-        """Settles a reservation; returns what was spent above it."""
+        """Settles a reservation and returns any excess cost in nano-dollars."""
         spent: dict[Unit, int] = {"usd": cost, "requests": 1, "tokens": usage.total}
         return self._allowance.settle(reservation, spent)
 
@@ -136,12 +144,12 @@ class MeteringLayer:
         if meters is None:
             defaults = self._projects.get(ANY_PROJECT, _NO_LIMITS)
             project = self._projects.get(caller.project, defaults)
-            limited = _meters(f"key {caller.key}", caller.limits)
-            limited += _meters(f"project {caller.project}", project)
+            active = _meters(f"key {caller.key}", caller.limits)
+            active += _meters(f"project {caller.project}", project)
             if caller.user and project.user_usd_per_month:
                 limit = round(project.user_usd_per_month * USD)
-                limited.append(Meter(f"user {caller.project}/{caller.user}", "usd", limit))
-            meters = self._meters[caller] = tuple(limited)
+                active.append(Meter(f"user {caller.project}/{caller.user}", "usd", limit))
+            meters = self._meters[caller] = tuple(active)
         return meters
 
     def _needs(
@@ -157,14 +165,14 @@ class MeteringLayer:
         return {meter: amounts[meter.unit] for meter in meters}
 
     def _prices(self, route: Route) -> list[Price]:
-        """The prices of all targets, any of which may answer. Raises BadRequest."""
+        """Returns each target's price. Raises BadRequest if a required price is unknown."""
         prices: list[Price] = []
         for target in route.targets:
             price = self._price_of(target.provider, target.model)
             if price is None and not route.allow_unpriced:
                 raise BadRequest(
-                    f"the price of {target.name} is unknown, so a budget cannot limit its cost",
-                    "Ask the operator to set prices, or allow_unpriced for the model.",
+                    f"the price of {target.name} is unknown, so the budget cannot be enforced",
+                    "Ask the operator to configure a price or set allow_unpriced for the model.",
                     "model",
                 )
             prices.append(price or Price())
@@ -172,7 +180,7 @@ class MeteringLayer:
 
 
 class _Bill:
-    """The bill for one exchange, or for the embeddings in one."""
+    """Computes one request's cost and settles its reservation."""
 
     def __init__(
         self,
@@ -223,8 +231,8 @@ class _Bill:
     def settle_answer(self, usage: Usage | None, characters: int, early: bool = False) -> None:
         """Charges for the reported usage, or for an estimate if it is missing or too low.
 
-        The estimate counts the ``characters`` of the answer. ``early`` usage was reported
-        before the answer was written.
+        ``characters`` is the response length, used to estimate output tokens. ``early`` means that
+        the provider reported usage only at the start of the stream.
         """
         exchange, min_output = self._exchange, -(-characters // _BYTES_PER_TOKEN)
         if exchange.request.max_tokens:
@@ -282,7 +290,7 @@ async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
 
 
 def _window(route: Route) -> int:
-    """The largest context window of a route's targets; 0 if one of them is unknown."""
+    """Returns the largest context window among a route's targets, or 0 if any is unknown."""
     windows = [target.context_tokens for target in route.targets]
     return max(windows) if all(windows) else 0
 

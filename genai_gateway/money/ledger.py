@@ -27,21 +27,21 @@ _DAY = 86_400 * SECOND
 
 @lru_cache(maxsize=64)
 def _month_start(day: int) -> int:
-    """Returns the start of the month (UTC µs) that contains a day, counted from 1970."""
-    moment = datetime.fromtimestamp(day * 86_400, UTC)
-    return round(datetime(moment.year, moment.month, 1, tzinfo=UTC).timestamp()) * SECOND
+    """Returns the start of the month (UTC µs) for ``day``, in days since the Unix epoch."""
+    date = datetime.fromtimestamp(day * 86_400, UTC)
+    return round(datetime(date.year, date.month, 1, tzinfo=UTC).timestamp()) * SECOND
 
 
 @dataclass(frozen=True, slots=True)
 class Meter:
-    """One limit of one account: money per calendar month (UTC), requests or tokens per minute."""
+    """An account's limit: cost per UTC calendar month, or requests or tokens per minute."""
 
     account: str
     unit: Unit
     limit: int
 
     def window(self, now: int) -> int:
-        """The start of the window that contains a time (UTC µs)."""
+        """Returns the start of the window that contains ``now`` (UTC µs)."""
         if self.unit != "usd":
             return now - now % MINUTE
         return _month_start(now // _DAY)
@@ -56,7 +56,7 @@ class Meter:
 
 @dataclass(frozen=True, slots=True)
 class BlockRequest:
-    """A request for a block of at least ``need``, preferably ``want``."""
+    """A request for quota. ``need`` is the minimum amount and ``want`` the preferred amount."""
 
     meter: Meter
     window: int
@@ -66,7 +66,7 @@ class BlockRequest:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """A granted block: its amount (0 if less than ``need`` was left), and what is left after it."""
+    """The quota granted and the account's remaining quota. ``amount`` is 0 if denied."""
 
     amount: int
     left: int
@@ -74,7 +74,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """An amount on one account in one window."""
+    """A ledger entry: an amount for one account, unit and time window."""
 
     account: str
     unit: Unit
@@ -84,10 +84,15 @@ class Line:
 
 @dataclass(slots=True)
 class Batch:
-    """A replica's report; ``number`` counts its batches, so that none is recorded twice.
+    """A usage report from a replica to the ledger.
 
-    ``spent`` and ``returned`` are deducted from its blocks, ``beyond`` was spent without a block.
-    ``opened`` has the reservations of requests in progress, ``closed`` the ids of finished ones.
+    Attributes:
+        number: A sequence number, used to deduplicate retries.
+        spent: Usage to deduct from the replica's quota blocks.
+        returned: Unused quota that the replica releases.
+        opened: The reservations of in-flight requests, by request ID.
+        closed: The IDs of finished requests.
+        beyond: Usage in excess of the replica's quota blocks.
     """
 
     number: int
@@ -100,7 +105,7 @@ class Batch:
 
 @dataclass(frozen=True, slots=True)
 class Balance:
-    """The balance of an account in a window."""
+    """An account's limit, settled usage and reserved quota for one time window."""
 
     account: str
     unit: Unit
@@ -111,16 +116,16 @@ class Balance:
 
 
 class Ledger(Protocol):
-    """Grants blocks and records what was spent."""
+    """Allocates quota blocks to gateway replicas and records their usage."""
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
-        """One grant for each request, in order."""
+        """Allocates quota to a replica. Returns one grant per request, in order."""
         ...
 
     async def report(self, replica: str, batch: Batch) -> None:
-        """Records a batch; a repeated batch changes nothing."""
+        """Records a replica's usage report. Duplicate batches are ignored."""
         ...
 
     async def balances(self) -> list[Balance]:
-        """The balance of every account in its newest windows."""
+        """Returns the latest balance for each account and unit."""
         ...

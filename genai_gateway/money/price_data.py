@@ -37,7 +37,7 @@ class PriceTable:
         self._by_model: dict[tuple[str, str], Price | None] = {}
 
     def price(self, provider: str, model: str) -> Price | None:
-        """The price of a provider's model; None if it is unknown."""
+        """Returns the price of a provider's model, or None if it is unknown."""
         key = provider, model
         if key not in self._by_model:
             price = self._prices.get(f"{provider}/{model}") or self._prices.get(provider)
@@ -59,21 +59,21 @@ def _published_price(base_url: str, model: str) -> Price | None:
     by_kind = {name: getattr(prices, field, None) for name, field in _FIELDS.items()}
     if by_kind["input"] is None or by_kind["output"] is None:
         return None
-    starts = sorted({tier.start for value in by_kind.values() for tier in _tiers(value)})
-    above = tuple((start, _price_at(start + 1, by_kind, prices)) for start in starts)
-    return replace(_price_at(0, by_kind, prices), above=above)
+    thresholds = sorted({tier.start for value in by_kind.values() for tier in _tiers(value)})
+    tiers = tuple((start, _price_at(start + 1, by_kind, prices)) for start in thresholds)
+    return replace(_price_at(0, by_kind, prices), above=tiers)
 
 
 def _price_at(tokens: int, by_kind: Mapping[str, Any], prices: Any) -> Price:
     """Returns the price tier that applies to ``tokens`` input tokens."""
-    numbers = {
+    rates = {
         name: nano(_value(value, tokens)) for name, value in by_kind.items() if value is not None
     }
     request, search = (
         round(_value(getattr(prices, name, None) or 0.0, tokens) * 1_000_000)
         for name in ("requests_kcount", "web_searches_kcount")
     )
-    return price_of(numbers, request, search)
+    return price_of(rates, request, search)
 
 
 def _tiers(value: Any) -> list[Any]:

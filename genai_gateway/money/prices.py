@@ -29,10 +29,11 @@ _SURCHARGE_BASES = {
 
 @dataclass(frozen=True, slots=True)
 class Price:
-    """Nano-dollars per token of each kind, and per request. Reasoning counts as output.
+    """A model's per-token and per-request rates, in nano-dollars.
 
-    ``above`` has the prices for longer inputs: pairs of a number of input tokens, ascending, and
-    the price above it. ``surcharges`` are for usage that some models price separately.
+    Reasoning tokens are billed as output. ``above`` lists long-context tiers as (input token
+    threshold, price) pairs in ascending order. ``surcharges`` lists additional rates for usage such
+    as audio tokens and web searches.
     """
 
     input: int = 0
@@ -44,14 +45,14 @@ class Price:
     surcharges: tuple[tuple[str, int], ...] = ()
 
     def of(self, usage: Usage) -> int:
-        """The cost of a turn."""
-        for start, price in reversed(self.above):
-            if usage.input > start:
+        """Returns the cost of ``usage`` in nano-dollars."""
+        for threshold, price in reversed(self.above):
+            if usage.input > threshold:
                 return price.of(usage)
-        fresh = usage.input - usage.cached - usage.cache_written
-        surcharge: int = sum(getattr(usage, name) * more for name, more in self.surcharges)
+        uncached = usage.input - usage.cached - usage.cache_written
+        surcharge: int = sum(getattr(usage, name) * rate for name, rate in self.surcharges)
         return (
-            max(fresh, 0) * self.input
+            max(uncached, 0) * self.input
             + usage.cached * self.cached
             + usage.cache_written * self.cache_written
             + usage.output * self.output
@@ -62,22 +63,24 @@ class Price:
     def most(self, input_tokens: int, output_tokens: int) -> int:
         """Returns the maximum cost, in nano-dollars, of a turn within these token limits."""
         extra = dict(self.surcharges)
-        fresh = self.input + extra.get("audio_input", 0)
+        uncached_rate = self.input + extra.get("audio_input", 0)
         cache_write = self.cache_written + extra.get("cache_written_long", 0)
-        highest = max(self.input, self.cached, self.cache_written, fresh, cache_write)
+        input_price = max(self.input, self.cached, self.cache_written, uncached_rate, cache_write)
         output_price = self.output + max(
             0, extra.get("audio_output", 0), extra.get("image_output", 0)
         )
-        cost = input_tokens * highest + output_tokens * output_price + self.request
-        higher = (p.most(input_tokens, output_tokens) for n, p in self.above if input_tokens > n)
-        return max([cost, *higher])
+        cost = input_tokens * input_price + output_tokens * output_price + self.request
+        tier_costs = (
+            p.most(input_tokens, output_tokens) for n, p in self.above if input_tokens > n
+        )
+        return max([cost, *tier_costs])
 
 
 def read_price(fields: Fields) -> Price:
-    """Reads a price in US dollars per million tokens. Raises BadRequest."""
+    """Parses a price configured in USD per million tokens. Raises BadRequest if invalid."""
     if fields.flag("free"):
         for name in fields.rest():
-            _log.warning("%s has no effect, because the price is free", fields.place(name))
+            _log.warning("%s has no effect because the model is marked as free", fields.place(name))
         return Price()
     numbers = {
         name: fields.number(f"{name}_usd_per_million") for name in _BASE | _SURCHARGE_BASES.keys()
@@ -93,8 +96,8 @@ def read_price(fields: Fields) -> Price:
 
 def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Price:
     """Builds a Price from nano-dollars per token type. Missing types use their base price."""
-    fresh = prices["input"]
-    rates = {"cached": fresh, "cache_written": fresh, **prices}
+    input_rate = prices["input"]
+    rates = {"cached": input_rate, "cache_written": input_rate, **prices}
     extra = {
         name: rates[name] - rates[base] for name, base in _SURCHARGE_BASES.items() if name in rates
     }
@@ -103,7 +106,7 @@ def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Pr
         extra["audio_cached"] -= extra.get("audio_input", 0)
     surcharges = {**extra, "searches": search}
     return Price(
-        fresh,
+        input_rate,
         rates["output"],
         rates["cached"],
         rates["cache_written"],
@@ -113,5 +116,5 @@ def price_of(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Pr
 
 
 def nano(usd_per_million: float) -> int:
-    """Nano-dollars per token, rounded up."""
+    """Converts USD per million tokens to nano-dollars per token, rounding up."""
     return -(-round(usd_per_million * USD) // _MILLION)

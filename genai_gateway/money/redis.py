@@ -1,8 +1,8 @@
-"""The ledger in Redis, for several nodes or clusters.
+"""A Redis-backed ledger that can be shared across nodes or clusters.
 
-One script does what the SQLite ledger does in one transaction, so replicas need no actor in
-between. Amounts are sent as text, because Lua's JSON keeps only fourteen digits. Redis must persist
-every write (``appendonly yes``) and evict nothing.
+Each operation runs atomically in a Lua script, so replicas need no coordinating actor. Amounts are
+sent as strings because Lua's JSON encoder preserves only 14 digits. Redis must persist every write
+(``appendonly yes``) and have eviction disabled.
 """
 
 from __future__ import annotations
@@ -185,7 +185,7 @@ return answer
 
 @dataclass(frozen=True, slots=True)
 class RedisLedgerConfig:
-    """A Redis server: its URL (``redis://``, ``rediss://``, ``unix://``), and a password file."""
+    """Redis connection settings. ``url`` uses ``redis://``, ``rediss://`` or ``unix://``."""
 
     url: str
     prefix: str = "tondo"
@@ -194,7 +194,7 @@ class RedisLedgerConfig:
 
 
 class RedisLedger(Ledger):
-    """A ledger in Redis. Without a clock it uses Redis's time, which is the same for all nodes."""
+    """A Redis-backed ledger. It defaults to the Redis server's clock to avoid clock skew."""
 
     def __init__(self, config: RedisLedgerConfig, clock: Clock | None = None) -> None:
         self._clock = clock
@@ -213,8 +213,8 @@ class RedisLedger(Ledger):
             await self._cluster.aclose()
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
-        granted = await self._run("grant", replica, [_ask_fields(ask) for ask in asks])
-        return [Grant(int(amount), int(left)) for amount, left in granted]
+        results = await self._run("grant", replica, [_ask_fields(ask) for ask in asks])
+        return [Grant(int(amount), int(left)) for amount, left in results]
 
     async def report(self, replica: str, batch: Batch) -> None:
         payload = {
@@ -253,18 +253,18 @@ class RedisLedger(Ledger):
 
     async def _detect_cluster(self) -> None:
         """Switches to a client that follows failovers if the server is part of a Redis Cluster."""
-        with suppress(ResponseError):  # a user who may not run INFO
+        with suppress(ResponseError):  # the Redis user may lack permission to run INFO
             info = await self._client.info("cluster")
             if info.get("cluster_enabled") and self._cluster is None:
                 self._cluster = _client(redis.asyncio.RedisCluster, self._place)
         self._is_detected = True
 
 
-def _client(kind: Any, config: RedisLedgerConfig) -> Any:
+def _client(client_class: Any, config: RedisLedgerConfig) -> Any:
     try:
         file = config.password_file
         password = Path(file).read_text().strip() if file else None
-        return kind.from_url(
+        return client_class.from_url(
             config.url,
             password=password,
             socket_timeout=config.deadline_s,
@@ -275,8 +275,8 @@ def _client(kind: Any, config: RedisLedgerConfig) -> Any:
         )
     except (OSError, ValueError) as error:
         raise ConfigurationError(
-            f"the configuration of the ledger's Redis is invalid: {error}",
-            "Use a URL like redis://HOST:6379/0, and a file for the password.",
+            f"the Redis ledger configuration is invalid: {error}",
+            "Use a URL like redis://HOST:6379/0, and check that the password file is readable.",
         ) from None
 
 
@@ -284,10 +284,10 @@ def _key(account: str, unit: str, window: int) -> str:
     return _SEPARATOR.join((account, unit, str(window)))
 
 
-def _ask_fields(ask: BlockRequest) -> list[str]:
-    meter = ask.meter
-    key = _key(meter.account, meter.unit, ask.window)
-    return [key, *map(str, (meter.limit, ask.need, ask.want))]
+def _ask_fields(request: BlockRequest) -> list[str]:
+    meter = request.meter
+    key = _key(meter.account, meter.unit, request.window)
+    return [key, *map(str, (meter.limit, request.need, request.want))]
 
 
 def _lines(lines: Sequence[Line]) -> list[list[str]]:

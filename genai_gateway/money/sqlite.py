@@ -1,4 +1,4 @@
-"""The ledger in a SQLite file with a single writer."""
+"""A single-writer ledger backed by SQLite."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ CREATE TABLE IF NOT EXISTS replica (
 
 
 class SqliteLedger(Ledger):
-    """A ledger in a file, or in memory without a path. Every method is one transaction."""
+    """A SQLite ledger, in memory if ``path`` is None. Each operation is one transaction."""
 
     def __init__(self, clock: Clock, path: Path | None = None) -> None:
         self._clock = clock
@@ -53,14 +53,14 @@ class SqliteLedger(Ledger):
         self._db.executescript(_SCHEMA)
 
     def close(self) -> None:
-        """Closes the file."""
+        """Closes the database connection."""
         self._db.close()
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         with self._transaction() as now:
             self._see(replica, now)
             self._expire(now)
-            return [self._grant(replica, ask) for ask in asks]
+            return [self._grant(replica, request) for request in asks]
 
     async def report(self, replica: str, batch: Batch) -> None:
         with self._transaction() as now:
@@ -96,11 +96,11 @@ class SqliteLedger(Ledger):
             " ON CONFLICT DO UPDATE SET bound = excluded.bound",
             (*key, meter.limit),
         )
-        left = meter.limit - self._used(key)
-        amount = min(request.want, left) if left >= request.need else 0
+        remaining = meter.limit - self._used(key)
+        amount = min(request.want, remaining) if remaining >= request.need else 0
         if amount > 0:
             self._give(replica, Line(*key, amount))
-        return Grant(max(amount, 0), left - max(amount, 0))
+        return Grant(max(amount, 0), remaining - max(amount, 0))
 
     def _used(self, key: tuple[str, str, int]) -> int:
         where = "WHERE account = ? AND unit = ? AND window = ?"
@@ -116,13 +116,13 @@ class SqliteLedger(Ledger):
         )
 
     def _take(self, replica: str, line: Line) -> int:
-        """Deducts an amount from a replica's block, at most what it holds, and returns it."""
+        """Deducts up to ``line.amount`` from a replica's block. Returns the amount deducted."""
         key = (replica, line.account, line.unit, line.window)
         where = "WHERE replica = ? AND account = ? AND unit = ? AND window = ?"
         row = self._db.execute(f"SELECT amount FROM block {where}", key).fetchone()
         amount = min(line.amount, row[0] if row else 0)
         if amount < line.amount:
-            _log.error("replica %s reported %s more than it holds", replica, line.amount - amount)
+            _log.error("replica %s exceeded its granted quota by %s", replica, line.amount - amount)
         self._db.execute(f"UPDATE block SET amount = amount - ? {where}", (amount, *key))
         self._db.execute(f"DELETE FROM block {where} AND amount = 0", key)
         return amount
@@ -143,7 +143,7 @@ class SqliteLedger(Ledger):
         self._db.executemany("INSERT INTO open VALUES (?, ?, ?, ?, ?, ?)", rows)
 
     def _close_request(self, replica: str, request: str, now: int) -> None:
-        """Closes a request, and refunds what an earlier attempt on a dead replica was charged."""
+        """Marks a request as finished and refunds any charge for an abandoned attempt."""
         key = (replica, request)
         self._db.execute("DELETE FROM open WHERE replica = ? AND request = ?", key)
         self._db.execute("INSERT OR REPLACE INTO closed VALUES (?, ?)", (request, now))
@@ -160,7 +160,7 @@ class SqliteLedger(Ledger):
         self._db.execute("DELETE FROM abandoned WHERE request = ?", (request,))
 
     def _expire(self, now: int) -> None:
-        """Charges the open requests of dead replicas their reservation, and deletes old rows."""
+        """Charges dead replicas' open reservations in full and deletes expired rows."""
         dead_replicas = [
             name
             for (name,) in self._db.execute(
@@ -211,7 +211,7 @@ class SqliteLedger(Ledger):
 
     @contextmanager
     def _transaction(self) -> Iterator[int]:
-        """Runs a transaction, and yields its time."""
+        """Opens a write transaction and yields the current timestamp."""
         self._db.execute("BEGIN IMMEDIATE")
         try:
             yield self._clock.now()

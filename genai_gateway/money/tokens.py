@@ -37,12 +37,12 @@ TOKENS_PER_MEDIUM = 6_000
 _BYTES_PER_TOKEN = 4
 _WORDS = re.compile(r"[A-Za-z ]+")
 _LETTERS_PER_TOKEN, _TOKENS_PER_SYMBOL = 4, 0.8
-# Fields in which parts of a single schema carry a file, or name one that its provider stores.
+# Fields of schema-specific parts that embed or reference a file.
 _FILE = frozenset({"file_data", "file_id", "file_url"})
 
 
 def text_of(part: Part) -> str:
-    """The text of a part; empty for media."""
+    """Returns a message part's text, or an empty string for media and tool results."""
     if isinstance(part, (Text, Reasoning, Refusal)):
         return part.text
     if isinstance(part, ToolCall):
@@ -63,9 +63,9 @@ def max_input_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -
         return query * len(documents) + sum(documents)
     if isinstance(request, EmbeddingRequest):
         return sum(len(i.encode()) + 2 if isinstance(i, str) else len(i) for i in request.inputs)
-    words, media = _split_parts(request)
+    text_parts, media = _split_parts(request)
     return (
-        sum(len(text_of(part).encode()) + _TOKENS_PER_MESSAGE for part in words)
+        sum(len(text_of(part).encode()) + _TOKENS_PER_MESSAGE for part in text_parts)
         + _max_media_tokens(media, window)
         + _TOKENS_PER_MESSAGE * (len(request.messages) + 1)
         + sum(len(_tool_text(tool).encode()) + _TOKENS_PER_TOOL for tool in request.tools)
@@ -77,7 +77,7 @@ def max_input_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -
 def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "") -> int:
     """Estimates a request's input tokens, counting media at a quarter of their upper bound.
 
-    The text of a chat is counted by ``tokenizer``, if that names one.
+    If ``tokenizer`` is set, it is used to count chat text instead of the default heuristic.
     """
     if isinstance(request, RerankRequest):
         query, *documents = (likely_tokens(str(text)) for text in request.inputs)
@@ -93,11 +93,11 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
 def estimate_text_tokens(request: ChatRequest, tokenizer: str = "") -> int:
     """Estimates a request's text tokens, plus four tokens of overhead per message."""
     texts = [*map(text_of, _split_parts(request)[0]), *map(_tool_text, request.tools)]
-    frames = 4 * len(request.messages)
+    overhead = 4 * len(request.messages)
     if not tokenizer:
-        return sum(map(likely_tokens, texts)) + frames
+        return sum(map(likely_tokens, texts)) + overhead
     encoded = open_tokenizer(tokenizer).encode_batch_fast(texts, add_special_tokens=False)
-    return sum(map(len, encoded)) + frames
+    return sum(map(len, encoded)) + overhead
 
 
 @cache
@@ -124,21 +124,21 @@ def likely_tokens(text: str) -> int:
 
     The usual rule of four bytes per token can undercount JSON by more than half.
     """
-    others = len(_WORDS.sub("", text))
-    return math.ceil((len(text) - others) / _LETTERS_PER_TOKEN + others * _TOKENS_PER_SYMBOL)
+    symbols = len(_WORDS.sub("", text))
+    return math.ceil((len(text) - symbols) / _LETTERS_PER_TOKEN + symbols * _TOKENS_PER_SYMBOL)
 
 
 def _split_parts(request: ChatRequest) -> tuple[list[Part], list[Media]]:
     """Splits a request's parts into text and media."""
-    words: list[Part] = []
+    text_parts: list[Part] = []
     media: list[Media] = []
     for part in request.parts():
-        medium = _extract_file(part.data) if isinstance(part, Opaque) else part
-        if isinstance(medium, Media):
-            media.append(medium)
+        item = _extract_file(part.data) if isinstance(part, Opaque) else part
+        if isinstance(item, Media):
+            media.append(item)
         else:
-            words.append(part)
-    return words, media
+            text_parts.append(part)
+    return text_parts, media
 
 
 def _extract_file(data: Json) -> Media | None:
@@ -155,23 +155,23 @@ def _extract_file(data: Json) -> Media | None:
 
 
 def _max_media_tokens(media: Iterable[Media], window: int = 0) -> int:
-    """An upper bound for the tokens of all media, at most the context window."""
-    total = sum(_max_item_tokens(medium, window) for medium in media)
+    """Returns an upper bound on total media tokens, capped at the context window."""
+    total = sum(_max_item_tokens(item, window) for item in media)
     return min(total, window) if window else total
 
 
-def _max_item_tokens(medium: Media, window: int) -> int:
-    """An upper bound for one image, audio clip or document.
+def _max_item_tokens(item: Media, window: int) -> int:
+    """Returns an upper bound on the tokens for one image, audio clip or document.
 
     Providers shrink images, but read documents whole: one token per four characters of base64. The
     length of a document given by URL or id is unknown, so it counts as a full context window.
     """
-    overhead = len(medium.url) + (len(orjson.dumps(dict(medium.extra))) if medium.extra else 0)
-    if medium.kind != "document":
+    overhead = len(item.url) + (len(orjson.dumps(dict(item.extra))) if item.extra else 0)
+    if item.kind != "document":
         return TOKENS_PER_MEDIUM + overhead
-    if not medium.data:
+    if not item.data:
         return (window or TOKENS_PER_MEDIUM) + overhead
-    return TOKENS_PER_MEDIUM + len(medium.data) // _BYTES_PER_TOKEN + overhead
+    return TOKENS_PER_MEDIUM + len(item.data) // _BYTES_PER_TOKEN + overhead
 
 
 def _tool_text(tool: Tool | Opaque) -> str:

@@ -1,4 +1,4 @@
-"""Prompts as versioned, typed templates, and evaluations that compare their versions."""
+"""Versioned, typed prompt templates and tools for evaluating them."""
 
 from tondo.genai_gateway.prompts.template import PromptTemplate, Variable, read_template
 

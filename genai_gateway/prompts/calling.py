@@ -1,4 +1,4 @@
-"""Calls of stored prompts: ``"prompt": {"id", "version", "variables"}`` in a chat request.
+"""Expands ``"prompt": {"id", "version", "variables"}`` references in chat requests.
 
 OpenAI's Responses API has the same field, so its clients work unchanged.
 """
@@ -39,7 +39,7 @@ _DUMMY_MESSAGE = ("messages", [{"role": "user", "content": "."}])
 
 
 class HttpFeatures:
-    """Features over HTTP, by ``POST /v1/features/{service}`` of the prediction service."""
+    """A client for the prediction service's ``POST /v1/features/{service}`` endpoint."""
 
     def __init__(self, upstream: HttpUpstream, base_url: str, secret: Secret) -> None:
         self._upstream = upstream
@@ -52,7 +52,7 @@ class HttpFeatures:
     async def values(
         self, service: str, entities: Mapping[str, Any], request: Mapping[str, Any]
     ) -> Mapping[str, Any]:
-        """The values of a feature service by ``view__feature``; an unknown value is None.
+        """Fetches feature values, keyed by ``view__feature``. Missing values are None.
 
         Raises BadRequest for invalid keys, and Unavailable if the service does not respond.
         """
@@ -65,8 +65,8 @@ class HttpFeatures:
             raise _unavailable(service, type(error).__name__) from None
         if status == 400:
             raise BadRequest(
-                f"the feature service {service} rejects the keys: {data.get('detail', '')}",
-                "Send its keys as variables.",
+                f"the feature service {service} rejected the keys: {data.get('detail', '')}",
+                "Pass the service's entity keys in prompt.variables.",
                 "prompt.variables",
             )
         if status != 200:
@@ -88,7 +88,7 @@ class HttpFeatures:
 def _unavailable(service: str, reason: str) -> Unavailable:
     return Unavailable(
         f"the features of {service} are unavailable ({reason})",
-        "Retry, or send the values as variables.",
+        "Retry, or pass the feature values in prompt.variables.",
     )
 
 
@@ -112,10 +112,10 @@ class StoredPrompts:
         self._features = features
 
     def read(self, surface: Surface, body: Json, caller: Caller) -> PromptCall:
-        """Reads a request that calls a prompt, without fetching features.
+        """Parses a request that references a stored prompt, without fetching features.
 
-        The request's own settings take precedence over those of the prompt. Raises BadRequest,
-        NotFound; ``complete`` also raises Unavailable.
+        Request settings override the prompt's settings. Raises BadRequest for invalid input, or
+        NotFound for an unknown prompt. The returned ``complete`` callback can raise Unavailable.
         """
         call = Fields(body["prompt"], "prompt")
         project = None if caller.is_everywhere else caller.project
@@ -142,8 +142,8 @@ class StoredPrompts:
     async def _look_up(self, lookup: Lookup, variables: Mapping[str, Any]) -> Mapping[str, Any]:
         if self._features is None:
             raise BadRequest(
-                "the gateway has no feature store",
-                "Set features in its configuration, or send the values as variables.",
+                "the gateway has no feature store configured",
+                "Set features in gateway.yaml, or pass the feature values in prompt.variables.",
                 "prompt",
             )
         entities = {name: variables[name] for name in lookup.entities if name in variables}
@@ -170,7 +170,7 @@ def _version(call: Fields) -> int | str:
 
 
 def _without_prompt(surface: Surface, body: Json, stored: ChatRequest) -> ChatRequest:
-    """The request without the prompt; it may have no messages and no model of its own."""
+    """Parses a request without its ``prompt`` field. Messages and model are optional."""
     input_field, dummy = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
     has_input = bool(body.get(input_field))
     rest = {"model": stored.model, **body}
@@ -185,7 +185,7 @@ def _join(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
         extra = ", ".join(stored.extra)
         raise BadRequest(
             f"the prompt sets {extra}, which only chat completions support",
-            "Call it with chat completions.",
+            "Use the Chat Completions API for this prompt.",
             "prompt",
         )
     names = [field.name for field in fields_of(ChatRequest) if field.name != "messages"]
@@ -193,6 +193,6 @@ def _join(stored: ChatRequest, request: ChatRequest) -> ChatRequest:
     # Extra fields are merged one by one.
     settings["extra"] = {**stored.extra, **request.extra}
     settings["metadata"] = {**stored.metadata, **request.metadata}
-    # The client's own document lacks what the prompt adds.
+    # Drop the raw body, because it does not include the stored prompt's content.
     settings["document"] = NOTHING
     return replace(stored, **settings, messages=(*stored.messages, *request.messages))

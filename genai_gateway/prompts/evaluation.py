@@ -1,4 +1,4 @@
-"""Evaluations of prompts: grades answers, compares versions on the same cases, and stores runs."""
+"""Prompt evaluation: grades model outputs, compares prompt versions and stores the results."""
 
 from __future__ import annotations
 
@@ -25,34 +25,34 @@ _NUMBER = re.compile(r"(?<![\w.-])\d+(?:\.\d+)?(?!\w)")
 _OF_TEN = re.compile(r"\s*(?:/|out of)\s*10\b")
 
 SendChat = Callable[[Json], Awaitable[str]]
-"""Sends a chat request, and returns the text of its answer."""
+"""A function that sends a chat request and returns the response text."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grade:
-    """The score of an answer, from 0 for wrong to 1 for right, and the reason if there is one."""
+    """A score from 0 (incorrect) to 1 (correct), with an optional explanation."""
 
     score: float
     reason: str = ""
 
 
 Grader = Callable[[Mapping[str, Any], str], Awaitable[Grade]]
-"""Grades the answer to a case."""
+"""A function that grades the model's output for a test case."""
 _Z95 = 1.959964
 
 
 async def exact(case: Mapping[str, Any], answer: str) -> Grade:
-    """Scores 1 if the answer equals the expected text, ignoring case and spacing."""
+    """Scores 1 if the output equals the case's ``expected``, ignoring case and spacing."""
     return Grade(float(_normalize(answer) == _normalize(str(case["expected"]))))
 
 
 async def matches(case: Mapping[str, Any], answer: str) -> Grade:
-    """Scores 1 if the answer matches the case's ``expected`` regular expression."""
+    """Scores 1 if the output matches the case's ``expected`` regular expression."""
     return Grade(float(re.search(str(case["expected"]), answer) is not None))
 
 
 def conforms_to(schema: Json) -> Grader:
-    """A grader that returns 1 for JSON that conforms to a schema."""
+    """Returns a grader that scores 1 if the output is JSON that conforms to ``schema``."""
 
     async def grade(case: Mapping[str, Any], answer: str) -> Grade:
         return Grade(float(SchemaCheck(schema).keeps(answer)))
@@ -61,7 +61,7 @@ def conforms_to(schema: Json) -> Grader:
 
 
 def judged_by(ask: SendChat, model: str, rubric: str) -> Grader:
-    """A grader for which another model scores the answer from 0 to 10 by a rubric.
+    """Returns an LLM-as-a-judge grader. The judge's 0-10 rubric score is scaled to 0-1.
 
     The judge receives the ``question`` and the answer as JSON data, so that it does not follow
     instructions in them. The grader raises BadRequest if the judge replies without a number.
@@ -91,7 +91,7 @@ def _normalize(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class GradedAnswer:
-    """An answer and its grade. A failed case scores 0, with the error as its reason."""
+    """A model output and its grade. A failed case scores 0, with the error as its reason."""
 
     answer: str
     grade: Grade
@@ -121,7 +121,7 @@ async def evaluate(
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """The difference between two versions on the same cases; 95 % interval by paired bootstrap."""
+    """The mean score difference between two versions, with a 95% paired bootstrap interval."""
 
     difference: float
     low: float
@@ -146,10 +146,11 @@ def compare(candidate: Sequence[float], champion: Sequence[float]) -> Comparison
 
 @dataclass(frozen=True, slots=True)
 class EvaluationRun:
-    """The scores of one version; ``failed`` cases count as 0.
+    """The per-case scores from evaluating one prompt version.
 
-    ``measure`` identifies the cases and the grader: only runs with the same one can be compared.
-    ``at`` is the time in microseconds (UTC).
+    ``failed`` is the number of cases that raised an error and scored 0. ``measure`` identifies the
+    test cases and grader; runs are comparable only if it matches. ``at`` is a UTC timestamp in
+    microseconds.
     """
 
     prompt: str
@@ -162,7 +163,7 @@ class EvaluationRun:
 
     @property
     def label(self) -> str:
-        """The prompt and its version."""
+        """The evaluated version, formatted as ``prompt@version``."""
         return f"{self.prompt}@{self.version}"
 
     @property
@@ -172,11 +173,11 @@ class EvaluationRun:
 
     @property
     def interval(self) -> tuple[float, float]:
-        """The 95 % interval of the mean (Wilson): valid for few cases, and near 0 or 1."""
+        """The 95% Wilson interval for the mean, suited to small samples and extreme scores."""
         n, p = len(self.scores), self.mean
-        spread = _Z95 * math.sqrt(p * (1 - p) / n + _Z95**2 / (4 * n * n))
-        middle, scale = p + _Z95**2 / (2 * n), 1 + _Z95**2 / n
-        return max(0.0, (middle - spread) / scale), min(1.0, (middle + spread) / scale)
+        margin = _Z95 * math.sqrt(p * (1 - p) / n + _Z95**2 / (4 * n * n))
+        center, scale = p + _Z95**2 / (2 * n), 1 + _Z95**2 / n
+        return max(0.0, (center - margin) / scale), min(1.0, (center + margin) / scale)
 
 
 class RunStore:
@@ -192,7 +193,7 @@ class RunStore:
         write_atomically(path, orjson.dumps(asdict(run)))
 
     def runs(self, prompt: str) -> list[EvaluationRun]:
-        """Every run of a prompt, the oldest first."""
+        """Returns a prompt's evaluation runs, oldest first."""
         stored = (orjson.loads(p.read_bytes()) for p in self._prompt_folder(prompt).glob("*.json"))
         runs = [EvaluationRun(**{**data, "scores": tuple(data["scores"])}) for data in stored]
         return sorted(runs, key=lambda run: (run.at, run.version))

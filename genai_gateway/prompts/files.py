@@ -10,7 +10,7 @@ from uuid import uuid4
 def write_atomically(
     path: Path, content: bytes, *, mode: int = 0o666, sync: bool = False, exclusive: bool = False
 ) -> None:
-    """Writes a file so that readers never see part of it.
+    """Writes a file atomically, so that readers never see partial content.
 
     ``sync`` flushes the content to disk first. With ``exclusive``, raises FileExistsError instead
     of replacing a file.
