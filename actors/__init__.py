@@ -1,6 +1,6 @@
-"""Named Ray actors that hold state.
+"""Stateful, named Ray actors.
 
-Only functions that start them are exported, because callers use their handles.
+Only the start functions are exported, because callers use actor handles.
 """
 
 from tondo.actors.control.loop import start_control

@@ -1,4 +1,4 @@
-"""Errors of the actors."""
+"""Exceptions raised by actors."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tondo.features.errors import Conflict, NotFound, TondoError, Unavailable
 
 
 class ActorError(TondoError):
-    """Base of the actors' own errors. Errors of other packages pass through unchanged."""
+    """Base class for actor errors. Errors from other packages propagate unchanged."""
 
 
 __all__ = ["ActorError", "Conflict", "NotFound", "Unavailable"]

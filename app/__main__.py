@@ -1,4 +1,4 @@
-"""``python -m tondo``, where Tondo is installed from a wheel."""
+"""The entry point for ``python -m tondo`` when Tondo is installed from a wheel."""
 
 from tondo.app.cli import main
 

@@ -1,4 +1,4 @@
-"""Describes why a check has no result."""
+"""Represents checks that could not produce a result."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ class Unknown:
 
 def failure_of(error: Exception, resource: str = "") -> Unknown:
     """Converts a check's exception to an inconclusive result, with row values redacted."""
-    why = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
-    return Unknown(resource, without_row_values(why).partition("\n")[0] or type(error).__name__)
+    reason = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
+    return Unknown(resource, without_row_values(reason).partition("\n")[0] or type(error).__name__)

@@ -1,4 +1,4 @@
-"""The command line: ``tondo``, the same as ``python -m tondo.app.cli``."""
+"""The ``tondo`` command-line interface, also available as ``python -m tondo.app.cli``."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ for command in (
 ):
     app.command()(command)
 
-# Several subjects contribute to `tondo features`.
+# Several packages add commands to `tondo features`.
 _features = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
 discovery.register(_features)
 retrieval.register(features.app)
@@ -146,7 +146,7 @@ app.add_typer(tracking.app, name="mlflow")
 
 
 def main() -> None:
-    """Runs the command line and ends the process with its exit code."""
+    """Runs the CLI and exits with the command's exit code."""
     entry_point.is_command = True
     gc.freeze()  # imported objects live until exit: the collector can skip them
     entry_point.is_background = sys.argv[1:2] == [entry_point.BACKGROUND]
@@ -160,7 +160,7 @@ def _tree() -> Any:
 
 
 def run(arguments: Sequence[str]) -> int:
-    """Runs one command and returns its exit code: 0 done, 1 failed, 2 wrong usage."""
+    """Runs a command and returns its exit code: 0 for success, 1 for failure, 2 for misuse."""
     debug = "--debug" in arguments
     command = [argument for argument in arguments if argument != "--debug"]
     logging.getLogger("tondo").setLevel(logging.DEBUG if debug else logging.NOTSET)
@@ -213,9 +213,9 @@ def _report(error: Exception) -> int:
 
 
 def _report_usage_error(error: typer.TyperException) -> int:
-    """Reports unknown options, missing arguments and the like.
+    """Prints a usage error, such as an unknown option, and returns the exit code.
 
-    For a group without a command this is the group's help.
+    If a command group was invoked without a subcommand, prints the group's help.
     """
     message = error.format_message().replace(": Value error, ", ": ")
     if message.startswith("Usage:"):

@@ -1,4 +1,4 @@
-"""Errors of the control plane and the command line."""
+"""Exceptions raised by the control plane and the CLI."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tondo.features.errors import (
 
 
 class AppError(TondoError):
-    """Base of the control plane's own errors."""
+    """Base class for control plane errors."""
 
 
 class Usage(AppError, BadInput):
@@ -26,11 +26,11 @@ class Usage(AppError, BadInput):
 
 
 class Cancelled(AppError):
-    """Someone cancelled the run."""
+    """The run was canceled."""
 
 
 class Hidden(NotFound):
-    """Not found for this caller, who is not told whether it exists in another project."""
+    """A not-found error that does not reveal whether the resource exists in another project."""
 
 
 class QuotaUsedUp(QuotaExceeded, Conflict):
@@ -38,7 +38,7 @@ class QuotaUsedUp(QuotaExceeded, Conflict):
 
 
 class QuotaTooSmall(QuotaExceeded, DefinitionError):
-    """The definitions ask for more than the project's quota allows."""
+    """The definitions exceed the project's quota."""
 
 
 class SettingsError(AppError):

@@ -1,6 +1,6 @@
-"""Redacts row values from stored messages that an erasure cannot reach.
+"""Redacts row values from messages that are stored beyond the reach of data erasure.
 
-The caller of an operation still gets the whole error. Both functions are idempotent.
+The original caller still receives the full error. Both functions are idempotent.
 """
 
 from __future__ import annotations

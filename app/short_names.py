@@ -1,10 +1,10 @@
-"""Imports without ``tondo.``: ``features`` is ``tondo.features``, unless the user has one.
+"""Aliases top-level imports such as ``features`` to ``tondo.features``.
 
-Programs written for release 0.1 import the packages by these names. They get the very same module
-objects as ``tondo.…``.
+Programs written for release 0.1 use these short names. Both names resolve to the same module
+object, but a user's package with the same name takes precedence.
 
-Every Python process of an environment with Tondo runs this file when it starts, so it imports
-nothing that Python has not loaded by then.
+This file runs at interpreter startup wherever Tondo is installed, so it only imports modules that
+Python has already loaded.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 PACKAGES = frozenset({"actors", "app", "features", "genai_gateway", "serving", "training"})
 _MOVED = {
-    # Release 0.1 offered these.
+    # These names were public in release 0.1.
     "app.bench": "examples.bench",
     "app.demo": "examples.demo",
     # Ray outlives an upgrade, and uses these names to start proxies, replicas and queued jobs.
@@ -32,12 +32,12 @@ _MOVED = {
     "features.child_process": "features.system.child_process",
     "features.ray_internals": "features.system.ray_internals",
 }
-"""Former names of modules, with or without ``tondo.``. The first match counts."""
+"""Maps old module names to new names, without the ``tondo.`` prefix. The first match wins."""
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
 def install() -> None:
-    """Makes the short names importable, and corrects those that were imported before."""
+    """Installs the import hook and replaces modules already imported under a short name."""
     if any(isinstance(finder, _ShortNames) for finder in sys.meta_path):
         return
     sys.meta_path.insert(0, _ShortNames())
@@ -47,7 +47,7 @@ def install() -> None:
 
 
 class _ShortNames:
-    """Finds the short names before Python would load a second copy of the same files."""
+    """An import hook that resolves short names, so that no module is loaded twice."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -103,7 +103,7 @@ def _full_name(name: str) -> str:
 
 
 def _has_code(folders: Sequence[str] | None) -> bool:
-    """Whether a folder without ``__init__.py`` is a package, not only one with data."""
+    """Returns whether any folder contains Python files, as opposed to only data."""
     return any(name.endswith(".py") for folder in folders or () for name in os.listdir(folder))
 
 

@@ -14,23 +14,23 @@ _MICROSECOND = timedelta(microseconds=1)
 _DAY = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _ZONED_DAY = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
-_DURATION_HINT = "Write 7d, 6h, 30min, 90s or 250ms."
+_DURATION_HINT = "Use 7d, 6h, 30min, 90s or 250ms, for example."
 _LENGTH = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
 _PRESENT = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 
-def format_time(moment: int) -> str:
+def format_time(timestamp: int) -> str:
     """Formats UTC µs as RFC 3339. Raises BadInput outside the years 1 to 9999."""
     try:
-        return _to_rfc3339(moment)
+        return _to_rfc3339(timestamp)
     except OverflowError:
-        raise BadInput(f"{moment} µs since 1970 is outside the years 1 to 9999") from None
+        raise BadInput(f"{timestamp} µs since 1970 is outside the years 1 to 9999") from None
 
 
-def _to_rfc3339(moment: int) -> str:
-    return (_EPOCH + timedelta(microseconds=moment)).isoformat().replace("+00:00", "Z")
+def _to_rfc3339(timestamp: int) -> str:
+    return (_EPOCH + timedelta(microseconds=timestamp)).isoformat().replace("+00:00", "Z")
 
 
 def parse_time(text: str, zone: str | None = None) -> int:
@@ -42,33 +42,33 @@ def parse_time(text: str, zone: str | None = None) -> int:
     if _NUMBER.fullmatch(text):
         return _validate_year(check_microseconds(int(text)))
     try:
-        moment = datetime.fromisoformat(_ZONED_DAY.sub(r"\1T00:00:00Z", text))
+        timestamp = datetime.fromisoformat(_ZONED_DAY.sub(r"\1T00:00:00Z", text))
     except ValueError:
-        raise BadInput(f"{text!r} is not a time", "Write it like 2013-11-01T12:00:00Z.") from None
-    if moment.tzinfo is None and zone:
-        moment = moment.replace(tzinfo=ZoneInfo(zone))
-    if moment.tzinfo is None:
+        raise BadInput(f"{text!r} is not a time", "Format it as 2013-11-01T12:00:00Z.") from None
+    if timestamp.tzinfo is None and zone:
+        timestamp = timestamp.replace(tzinfo=ZoneInfo(zone))
+    if timestamp.tzinfo is None:
         raise BadInput(
             f"the time {text!r} has no time zone",
-            f"Write {moment.isoformat()}Z if it is UTC.",
+            f"Write {timestamp.isoformat()}Z if it is UTC.",
         )
-    return (moment - _EPOCH) // _MICROSECOND
+    return (timestamp - _EPOCH) // _MICROSECOND
 
 
-def check_microseconds(moment: int) -> int:
-    """Returns a time in µs. Raises BadInput for a number that is evidently in another unit."""
-    if not is_duration(moment) and (date := _compact_date(str(moment))):
+def check_microseconds(timestamp: int) -> int:
+    """Validates and returns a timestamp. Raises BadInput if it does not appear to be in µs."""
+    if not is_duration(timestamp) and (date := _compact_date(str(timestamp))):
         raise BadInput(
-            f"{moment} looks like a date, but a number is read as microseconds since 1970",
+            f"{timestamp} looks like a date, but a number is read as microseconds since 1970",
             f"Write {date.isoformat()}Z if it is UTC.",
         )
     for name, unit in (("seconds", SECOND), ("milliseconds", MILLISECOND)):
-        if int(moment) * unit in _PRESENT and not is_duration(moment):
+        if int(timestamp) * unit in _PRESENT and not is_duration(timestamp):
             raise BadInput(
-                f"{moment} looks like {name} since 1970, but a number is read as microseconds",
-                f"Write {format_time(moment * unit)}.",
+                f"{timestamp} looks like {name} since 1970, but a number is read as microseconds",
+                f"Write {format_time(timestamp * unit)}.",
             )
-    return moment
+    return timestamp
 
 
 def _compact_date(digits: str) -> datetime | None:
@@ -82,10 +82,10 @@ def _compact_date(digits: str) -> datetime | None:
 
 
 def read_span(text: str) -> tuple[int, int]:
-    """Parses a UTC date such as 2013-11-01, or FROM/UNTIL, into a start and end in µs.
+    """Parses a UTC date such as 2013-11-01, or FROM/UNTIL, into [start, end) in µs.
 
-    Both are times with a zone, or UTC days; UNTIL is excluded.
-    Raises BadInput for anything else, or if the end is not after the start.
+    FROM and UNTIL must be UTC dates or timestamps with a time zone. Raises BadInput if the format
+    is invalid or the end is not after the start.
     """
     if day := _DAY.fullmatch(text):
         start = parse_time(f"{day[1]}Z")
@@ -94,11 +94,11 @@ def read_span(text: str) -> tuple[int, int]:
     if len(parts) != 2:
         raise BadInput(
             f"{text!r} is not a time range",
-            "Write a day, such as 2013-11-01, or FROM/UNTIL with time zones.",
+            "Specify a date, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
     start, end = map(_read_bound, parts)
     if end <= start:
-        raise BadInput(f"the range {text} does not end after its start", "Write FROM/UNTIL.")
+        raise BadInput(f"the range {text} must end after it starts", "Use the format FROM/UNTIL.")
     return start, end
 
 
@@ -113,17 +113,17 @@ def read_as_of(text: str) -> int:
     return read_span(text)[1] - 1 if _DAY.fullmatch(text) else parse_time(text)
 
 
-def _validate_year(moment: int) -> int:
-    """Returns the time; raises BadInput outside the years 1 to 9999."""
-    format_time(moment)
-    return moment
+def _validate_year(timestamp: int) -> int:
+    """Returns the timestamp unchanged. Raises BadInput outside the years 1 to 9999."""
+    format_time(timestamp)
+    return timestamp
 
 
 def read_duration(text: str) -> int:
     """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
     micros = read_duration_or_zero(text)
     if not micros:
-        raise BadInput(f"{text!r} is not a duration above zero", _DURATION_HINT)
+        raise BadInput(f"{text!r} is not a duration greater than zero", _DURATION_HINT)
     return micros
 
 
@@ -133,5 +133,5 @@ def read_duration_or_zero(text: str) -> int:
     if match is None:
         raise BadInput(f"{text!r} is not a duration", _DURATION_HINT)
     if (micros := int(match[1]) * _UNITS[match[2]]) > CALENDAR:
-        raise BadInput(f"{text!r} is not a duration within 10,000 years", _DURATION_HINT)
+        raise BadInput(f"{text!r} is not a duration of at most 10,000 years", _DURATION_HINT)
     return micros

@@ -1,7 +1,6 @@
-"""The control actor, which runs the control plane in a thread and passes commands to it.
+"""The control actor, which runs the control loop in a thread and forwards commands.
 
-It has no business rules of its own. A failed step is counted and logged, and the next one starts
-normally.
+The actor contains no business logic. Failed steps are counted and logged without stopping the loop.
 """
 
 from __future__ import annotations
@@ -29,10 +28,10 @@ _log = logging.getLogger("tondo.control")
 
 
 class Plane(Protocol):
-    """The control plane, as this actor uses it."""
+    """The control plane interface that the control actor depends on."""
 
     def step(self) -> Mapping[str, int]:
-        """Acts until nothing is left to do. Returns the number of actions by kind."""
+        """Reconciles until no work remains. Returns the number of actions by kind."""
         ...
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
@@ -73,11 +72,11 @@ class ControlActor:
         return result
 
     def wake(self) -> None:
-        """Starts a step now."""
+        """Triggers a control step immediately."""
         self._wake.set()
 
     def status(self) -> dict[str, Any]:
-        """The state of the loop."""
+        """Returns the control loop's process ID, counters, last error and liveness."""
         return {
             "pid": os.getpid(),
             "steps": self._steps,

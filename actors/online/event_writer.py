@@ -1,7 +1,7 @@
 """The actor that appends events sent over HTTP, so that each partition has only one writer.
 
-It is separate from the workers that read the log, and accepts events even while those are behind or
-crash. All its state is on disk.
+The writer is independent of the stream workers, so it accepts events even if they lag or crash. All
+of its state is on disk.
 """
 
 from __future__ import annotations
@@ -15,11 +15,10 @@ _MAX_CONCURRENCY = 64
 
 
 def start_event_writer(writer: type, home: str, node: str = "") -> Any:
-    """Starts ``writer(home)`` as an actor, or returns the running one.
+    """Starts ``writer(home)`` as an actor, or returns the existing actor.
 
-    It starts on the ``node`` with this id, by default that of this process.
-    Ray restarts it without limit. A call that was interrupted is not retried, because its events
-    may have been written.
+    ``node`` is the ID of the preferred node (default: the current node). Ray always restarts the
+    actor. Interrupted calls are not retried, because their events may already have been written.
     """
     strategy = on_node(node, soft=True)
     actor = detached(
@@ -33,7 +32,7 @@ def start_event_writer(writer: type, home: str, node: str = "") -> Any:
 
 
 def actor_class() -> type:
-    """An actor class that forwards to the writer, and refers to no module of Tondo.
+    """Returns an actor class that delegates to the writer without importing any Tondo module.
 
     Ray loads an actor's class in every process that looks the actor up. During an upgrade, those
     include replicas of the previous release, which cannot import the new modules. Ray sends a local

@@ -1,4 +1,4 @@
-"""Actors that cache features for all replicas, each for a part of the keys.
+"""Actors that form a feature cache shared by all replicas, sharded by entity key.
 
 If an actor dies, its cache is lost, and replicas bypass the actor until Ray has restarted it.
 """
@@ -32,7 +32,7 @@ BuildReads = Callable[[], OnlineReads]
 
 
 class FeatureCache:
-    """Reads through a cache, which is built on the first call."""
+    """A read-through feature cache that is initialized on first use."""
 
     def __init__(self, build: BuildReads) -> None:
         self._build = build
@@ -41,16 +41,16 @@ class FeatureCache:
         self._requested = 0
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
-        """The cells of each (view, key), in order."""
+        """Returns the cells for each (view, key) pair, in request order."""
         self._requested += len(entities)
         return self._opened().read(entities, at)
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        """The versions of a view."""
+        """Returns a view's online versions."""
         return self._opened().versions(view)
 
     def stats(self) -> dict[str, int]:
-        """The process id, and the number of requested cells."""
+        """Returns the process ID and the number of entity lookups so far."""
         return {"pid": os.getpid(), "asked": self._requested}
 
     def _opened(self) -> OnlineReads:
@@ -61,7 +61,7 @@ class FeatureCache:
 
 
 class Shard:
-    """A replica's connection to one of the actors."""
+    """A replica's connection to one cache actor, protected by a circuit breaker."""
 
     def __init__(self, name: str, clock: Clock, deadline_s: float) -> None:
         self._name = name
@@ -108,10 +108,10 @@ class CachePool(OnlineReads):
     """
 
     def __init__(
-        self, names: Sequence[str], around: OnlineReads, clock: Clock, *, deadline_s: float
+        self, names: Sequence[str], fallback: OnlineReads, clock: Clock, *, deadline_s: float
     ) -> None:
         self._shards = [Shard(name, clock, deadline_s) for name in names]
-        self._around = around
+        self._around = fallback
         self._threads = ThreadPoolExecutor(len(names), thread_name_prefix="cache")
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -157,14 +157,14 @@ def _run(call: tuple[Context, Callable[[int], Sequence[EntityCells | None]], int
 
 
 def _get_actor(name: str) -> Any:
-    # Without a cluster, Ray would start one.
+    # ray.get_actor would start a new cluster if Ray is not initialized.
     if not ray.is_initialized():
         raise Unavailable(f"{name} is not running", "Start the platform with tondo up.")
     return ray.get_actor(name, namespace=NAMESPACE)
 
 
 def start_feature_cache(name: str, build: BuildReads) -> Any:
-    """Starts the actor, or returns the running one. Ray restarts it without limit."""
+    """Starts a cache actor, or returns the existing actor. Ray always restarts it."""
     return detached(
         FeatureCache,
         name,

@@ -21,7 +21,7 @@ _log = logging.getLogger("tondo.stream")
 
 
 class Feeding:
-    """Copies messages until it is closed, and opens the feed again after an error.
+    """Copies topic messages to the event log until closed, reopening the feed after errors.
 
     ``wake`` is called when there are new events.
     """
@@ -48,12 +48,12 @@ class Feeding:
             feed.settle()
 
     def replay(self, first: int) -> dict[str, Any]:
-        """See ``TopicFeed.replay``."""
+        """Replays dead letters between copy steps. See ``TopicFeed.replay``."""
         with self._opened() as feed:
             return feed.replay(first)
 
     def resume(self, start: str, dry_run: bool) -> list[str]:
-        """See ``TopicFeed.resume``."""
+        """Resumes a stopped feed at ``start``. See ``TopicFeed.resume``."""
         with self._opened() as feed:
             actions = feed.resume(start, dry_run=dry_run)
         self._retry.set()
@@ -107,17 +107,17 @@ class Feeding:
                 with self._opened() as feed:
                     if feed.step():
                         self._wake()
-                    # A new connection may take several steps to reach the message that stops it.
+                    # A new connection may take several steps to reach the failing message.
                     if feed.is_reading:
                         self._failing = ""
             except Exception as error:
                 if isinstance(error, Unavailable) and self._failing == "":
-                    self._failing = None  # no alert if a new connection works, as with a new leader
+                    self._failing = None  # reconnect before alerting: the leader may have changed
                     self._retry.wait(_PAUSE_S)
                     continue
                 text = one_line(error)
                 if text != self._failing and not self._is_closed:
-                    _log.error("%s: the topic cannot be copied", self._name, exc_info=error)
+                    _log.error("%s: failed to copy the topic", self._name, exc_info=error)
                 self._failing = text
                 self._retry.wait(_STOPPED_S if isinstance(error, BadInput) else _PAUSE_S)
 

@@ -20,7 +20,7 @@ _log = logging.getLogger("tondo.predictions")
 
 
 class PredictionWriter:
-    """Commits the spool at intervals and on request. All its state is on disk."""
+    """Commits spooled predictions periodically and on demand. All state is on disk."""
 
     def __init__(self, spool: str, open_table: OpenTable, interval_s: float = 10.0) -> None:
         # Predictions have priority; the records are safe on disk.
@@ -34,14 +34,14 @@ class PredictionWriter:
         threading.Thread(target=self._run, name=NAME, daemon=True).start()
 
     def commit(self) -> dict[str, int]:
-        """Commits everything spooled before the call. Returns the rows by lake table."""
+        """Commits all spooled predictions and returns the row count for each lake table."""
         with self._committing:
             committed = self._committer.commit()
             self._rows += committed.total
             return committed.rows
 
     def stats(self) -> dict[str, int]:
-        """The rows committed and the failed commits since the actor started."""
+        """Returns the number of committed rows and failed commits since startup."""
         return {"rows": self._rows, "failures": self._failures}
 
     def _run(self) -> None:
@@ -51,15 +51,15 @@ class PredictionWriter:
             except Exception as error:
                 # The records stay in the spool for the next commit.
                 self._failures += 1
-                _log.error("predictions not committed", exc_info=error)
+                _log.error("failed to commit predictions", exc_info=error)
 
 
 def start_prediction_writer(
     spool: Path, open_table: OpenTable, *, name: str = NAME, node: str = ""
 ) -> Any:
-    """Starts the writer, or returns the running one. Ray restarts it without limit.
+    """Starts the prediction writer, or returns the existing actor. Ray always restarts it.
 
-    It runs on the ``node`` with the spool, by default that of this process.
+    ``node`` is the ID of the node that stores the spool (default: the current node).
     """
     actor = detached(PredictionWriter, name, max_concurrency=4, scheduling_strategy=on_node(node))
     return actor.remote(str(spool), open_table)

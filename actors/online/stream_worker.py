@@ -1,9 +1,9 @@
-"""The worker of one log partition: a named actor that runs its stream processor.
+"""The named actor that runs the stream processor for one log partition.
 
-A thread reads new events at intervals, flushes them to the online store and commits them to the
-lake. Calls can request this earlier. All state is in the processor's checkpoint: if the actor dies,
-Ray restarts it, it continues from there, and the interrupted calls are retried. Another thread
-copies the checkpoint for workers on other nodes.
+A background thread periodically reads new events, flushes them to the online store and commits them
+to the lake. Callers can also trigger these steps. If the actor dies, Ray restarts it from the
+processor's checkpoint and retries interrupted calls. A second thread snapshots the checkpoint so
+that another node can take over.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class TracedEvents:
             self._waiting.append((end, traceparent, now))
 
     def see(self, offset: int) -> None:
-        """Ends the spans of all events before an offset, which are online."""
+        """Ends the spans of events before ``offset``, which are now in the online store."""
         with self._seeing:
             for _ in range(len(self._waiting)):
                 entry = self._waiting.popleft()
@@ -84,9 +84,9 @@ class TracedEvents:
 
 
 class StreamHealth:
-    """The metrics of one worker, whose name is ``tondo:stream:<stream>:<partition>``.
+    """Metrics for the stream worker named ``tondo:stream:<stream>:<partition>``.
 
-    ``latest`` has the same values for status commands, which need not wait for the worker.
+    ``latest`` caches the current values, so status commands do not block on the worker.
     """
 
     def __init__(self, name: str, now: int) -> None:
@@ -116,15 +116,15 @@ class StreamHealth:
         self.latest |= dict.fromkeys([*descriptions, *_STATUS_FIELDS], 0)
 
     def begin(self, stats: Mapping[str, Any]) -> None:
-        """Sets the values from which the counters start."""
+        """Records the baseline for computing counter increments."""
         self._seen = {outcome: stats[outcome] for outcome in OUTCOMES}
 
     def see(self, stats: Mapping[str, Any], now: int) -> None:
         """Updates the metrics after a flush at ``now`` (UTC µs)."""
         for outcome in OUTCOMES:
-            new = stats[outcome] - self._seen[outcome]
-            if new > 0:
-                self._events.inc(new, {"outcome": outcome})
+            delta = stats[outcome] - self._seen[outcome]
+            if delta > 0:
+                self._events.inc(delta, {"outcome": outcome})
         self.begin(stats)
         self._set("quarantined_events", stats["quarantined"])
         if stats["oldest"] is not None:
@@ -132,7 +132,7 @@ class StreamHealth:
         self.latest |= {name: stats[name] for name in _STATUS_FIELDS}
 
     def record_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
-        """Updates the number of events that were not read at ``now``."""
+        """Records the number of unread events as of ``now`` (UTC µs)."""
         if not (events or is_cut_off):
             self._caught_up = now
         self._set("backlog_events", events)
@@ -148,11 +148,11 @@ class StreamHealth:
 
 
 class StreamWorker:
-    """Runs one processor. A lock keeps calls from seeing an incomplete step of the thread.
+    """Runs a stream processor in a thread. A lock prevents calls from observing a partial step.
 
-    A failed step is logged, counted and retried. The processor is built when it is first needed;
-    if that fails, every call raises the error until it succeeds. ``open_feed`` is for sources with
-    a topic.
+    Failed steps are logged, counted and retried. The processor is built on first use, and calls
+    raise the build error until a build succeeds. ``open_feed`` is only used for sources that read a
+    Kafka topic.
     """
 
     def __init__(
@@ -188,26 +188,26 @@ class StreamWorker:
         self._copier.start()
 
     def catch_up(self, offset: int, through: int) -> dict[str, Any]:
-        """Returns once all events before an offset are online. ``through`` is a time (UTC µs)."""
+        """Blocks until events before ``offset`` are online. ``through`` is in UTC µs."""
         with self._lock:
             processor = self._opened()
             processor.catch_up(offset, through)
             return self._updated_stats(processor)
 
     def land(self) -> dict[str, int]:
-        """Commits everything appended before the call to the lake. Returns the new rows."""
+        """Commits all appended events to the lake and returns the number of new rows."""
         with self._lock:
             return {"rows": self._land()}
 
     def settled(self) -> int:
-        """A time (UTC µs) before which no more messages of a topic will be appended."""
+        """Returns a timestamp (UTC µs) before which no more topic messages will be appended."""
         now = self._clock.now()
         self._ensure_open()
         self._topic.call("settle")
         return now
 
     def replay(self) -> dict[str, Any]:
-        """Turns the dead letters that fit the current source into events, and lands them."""
+        """Reprocesses dead letters with the current source and commits those that are valid."""
         self.refresh()
         return self._replay(0)
 
@@ -223,7 +223,7 @@ class StreamWorker:
             self.reload()
 
     def start_head(self, version: Mapping[str, Any]) -> dict[str, Any]:
-        """Fills the head of a version, given as data. Reloads definitions if the view is new."""
+        """Populates a serialized version's head, reloading definitions if the view is new."""
         target = Version(**version)
         with self._lock:
             try:
@@ -234,7 +234,7 @@ class StreamWorker:
             return self._updated_stats(self._opened())
 
     def stats(self) -> dict[str, Any]:
-        """The stats of the processor, and the state of the worker."""
+        """Returns the processor's statistics and the worker's status."""
         with self._lock:
             stats = {} if self._processor is None else self._processor.stats()
         return {
@@ -248,16 +248,16 @@ class StreamWorker:
         }
 
     def health(self) -> dict[str, Any]:
-        """The latest metrics of the partition, without waiting for the current step."""
+        """Returns the partition's latest metrics without waiting for the current step."""
         return dict(self._health.latest)
 
     def follow(self, end: int, traceparent: str) -> None:
-        """Traces the events before the offset ``end``, just appended, until they are online."""
+        """Traces newly appended events, up to offset ``end``, until they are online."""
         self._traced.follow(end, traceparent, self._clock.now())
         self._traced.see(self._health.latest["offset"])
 
     def node(self) -> str:
-        """The id of the worker's node."""
+        """Returns the ID of the Ray node that runs this worker."""
         return str(ray.get_runtime_context().get_node_id())
 
     def reload(self) -> None:
@@ -267,7 +267,7 @@ class StreamWorker:
             self._opened()
 
     def wake(self) -> None:
-        """Starts a step now."""
+        """Triggers a processing step immediately."""
         self._wake.set()
 
     def stop(self) -> None:
@@ -276,9 +276,9 @@ class StreamWorker:
         ray.actor.exit_actor()
 
     def close(self) -> None:
-        """Releases the partition after the step in progress and a last snapshot.
+        """Finishes the current step, takes a final snapshot and releases the partition.
 
-        Calls raise Unavailable from then on.
+        Subsequent calls raise Unavailable.
         """
         self._stop.set()
         self._wake.set()
@@ -318,11 +318,14 @@ class StreamWorker:
             if time.monotonic() - self._landed_at >= self._land_s:
                 failing = self._attempt(self.land) or failing
             self._health.beat(failing or topic_problem, self._clock.now())
-            # Half of the time that an event may wait. The other half is for reading and flushing.
+            # Sleep for half the flush interval, leaving the rest for reading and flushing.
             self._wake.wait(self._flush_s / 2)
 
     def _watch_topic(self) -> str | None:
-        """Publishes the counts of the topic, if any. Returns its problem; None until it is read."""
+        """Publishes the topic's statistics and runs any pending dead letter replay.
+
+        Returns an error message, an empty string if healthy, or None if the state is not yet known.
+        """
         report = self._topic.poll()
         failing, replay_from = report.pop("failing", ""), report.pop("replay_from", None)
         self._is_cut_off = failing != ""
@@ -343,7 +346,7 @@ class StreamWorker:
             self._attempt(self._copy)
 
     def _copy(self) -> None:
-        """Takes a snapshot while steps continue."""
+        """Snapshots the checkpoint without pausing event processing."""
         with self._copying:
             if self._processor is not None:
                 self._snapshot = self._processor.snapshot()
@@ -354,7 +357,7 @@ class StreamWorker:
             work()
         except Exception as error:
             if isinstance(error, Conflict | DamagedData):
-                # Another worker has the partition, or its file is damaged: open it again.
+                # Another worker owns the partition, or its file is corrupt: reopen it.
                 self._release()
             message = "".join(traceback.format_exception_only(error)).strip()
             if message != self._last_failure:
@@ -364,7 +367,7 @@ class StreamWorker:
         return ""
 
     def _read_on(self) -> None:
-        """Reads block by block, with time for calls in between, and flushes when it is due."""
+        """Processes the backlog with periodic flushes, releasing the lock between blocks."""
         is_behind = True
         while is_behind and not self._stop.is_set():
             with self._lock:
@@ -385,8 +388,8 @@ class StreamWorker:
     def _heard_until(self, now: int) -> int:
         """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).
 
-        It distinguishes a silent source from a worker that has stopped. It is in the past because
-        events may still be on their way, and rounded because each new value causes a write.
+        The watermark distinguishes an idle source from a stopped worker. It lags ``now`` to allow
+        for in-flight events, and is rounded down because every change causes a write.
         """
         return (now - _WATERMARK_DELAY) // _WATERMARK_INTERVAL * _WATERMARK_INTERVAL
 
@@ -417,10 +420,10 @@ def start_stream_worker(
     node: str,
     tied: bool,
 ) -> Any:
-    """Starts the worker, or returns the running one. Ray restarts it without limit.
+    """Starts a stream worker, or returns the existing actor. Ray always restarts it.
 
-    It runs on ``node``. If that node is gone it moves to another one, unless it is ``tied``.
-    ``intervals`` are those of StreamWorker, in seconds.
+    The worker runs on ``node`` and fails over to another node unless ``tied`` is set. ``intervals``
+    contains StreamWorker's interval arguments, in seconds.
     """
     return detached(
         StreamWorker,

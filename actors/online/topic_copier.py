@@ -1,4 +1,4 @@
-"""The actor that copies a topic for a stream worker, so that they do not share an interpreter."""
+"""The actor that copies a stream worker's topic in a separate process, avoiding GIL contention."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class CopierClient:
         self._lock = threading.RLock()
 
     def follow(self, source: Source) -> None:
-        """Copies the source's topic with this definition from now on, if it has one."""
+        """Starts, restarts or stops the copier to match the source definition."""
         with self._lock:
             self._source = source
             if source.topic is None:
@@ -53,7 +53,7 @@ class CopierClient:
                     self._start()
 
     def poll(self) -> dict[str, Any]:
-        """The latest report, without waiting for a new one; empty without a topic."""
+        """Returns the latest report without blocking, or an empty dict if no topic is copied."""
         with self._lock:
             if self._actor is None:
                 return {}
@@ -76,7 +76,7 @@ class CopierClient:
         except RayTaskError as error:
             raise error.cause from None
         except (GetTimeoutError, RayActorError):
-            raise Unavailable("the topic is not being read", "See why: tondo status") from None
+            raise Unavailable("the topic is not being read", "Run: tondo status") from None
 
     def close(self) -> None:
         """Stops the copier after its current step."""
@@ -91,9 +91,9 @@ class CopierClient:
         if self._actor is not None:
             ray.kill(self._actor)
         context = ray.get_runtime_context()
-        here = on_node(context.get_node_id(), soft=False)
+        strategy = on_node(context.get_node_id(), soft=False)
         copier: Any = ray.remote(TopicCopier)
         self._actor = copier.options(
-            num_cpus=0, max_concurrency=16, scheduling_strategy=here, enable_task_events=False
+            num_cpus=0, max_concurrency=16, scheduling_strategy=strategy, enable_task_events=False
         ).remote(self._name, self._open_feed, self._source, context.current_actor)
         self._pending = self._actor.report.remote()

@@ -4,7 +4,7 @@ from typing_extensions import TypedDict
 
 
 class CapacityLoad(TypedDict):
-    """The peak load that was planned for; ``hit_rate`` is null unless the user set it."""
+    """The plan's peak workload. ``hit_rate`` is null unless it was specified explicitly."""
 
     predictions_per_s: float
     features: int
@@ -23,14 +23,14 @@ class CapacityLoad(TypedDict):
 
 
 class CapacityReplicas(TypedDict):
-    """The number of replicas, and the CPU time of a prediction in microseconds."""
+    """The replica count and the CPU time per prediction, in microseconds."""
 
     number: int
     cpu_us: float
 
 
 class CapacityReads(TypedDict):
-    """How feature reads are spread over the caches and the online store."""
+    """The distribution of feature reads across the caches and the online store."""
 
     replica_cache_hit_rate: float
     redis_per_s: int
@@ -57,7 +57,7 @@ class CapacityStorage(TypedDict):
 
 
 class CapacityLimit(TypedDict):
-    """A bottleneck, which is saturated at a ``load`` of 1; ``then`` says what to do about it."""
+    """A bottleneck. ``load`` is its utilization (1 is saturated) and ``then`` is the remedy."""
 
     part: str
     load: float
@@ -74,7 +74,7 @@ class CapacityMeasurement(TypedDict):
 
 
 class CapacityPlan(TypedDict):
-    """The nodes, storage and costs for a load, and its limits, the tightest first."""
+    """A workload's nodes, storage and costs, plus its bottlenecks by descending utilization."""
 
     load: CapacityLoad
     replicas: CapacityReplicas

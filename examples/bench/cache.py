@@ -54,7 +54,7 @@ class CountingStore(MemoryStore):
 
 
 class ReadPath:
-    """A store with all entities of a view, and two replicas that read it through all caches."""
+    """A fully populated online store and two replicas that read it through every cache tier."""
 
     def __init__(self) -> None:
         self.clock, self.store = ManualClock(_START), CountingStore()
@@ -74,10 +74,10 @@ class ReadPath:
         ]
 
     def _add_cache(
-        self, below: OnlineReads, name: str, tier: MemoryTier | None = None
+        self, backend: OnlineReads, name: str, tier: MemoryTier | None = None
     ) -> CachedReads:
         tier = tier or MemoryTier(self.clock)
-        return CachedReads(below, tier, self.clock, name=name, life_us=SHARED_US)
+        return CachedReads(backend, tier, self.clock, name=name, life_us=SHARED_US)
 
     def read(self, replica: int, entity: int) -> tuple[str, int]:
         """Sends one request; returns the tier that served it and the value's age (µs)."""
@@ -87,14 +87,16 @@ class ReadPath:
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Measures the hit rate at each request rate, with ``size`` requests per rate."""
-    shares, hits, expected, oldest = _zipf_weights(), dict[int, float](), dict[int, float](), 0
+    weights, hits, expected, max_age = _zipf_weights(), dict[int, float](), dict[int, float](), 0
     requests = {
         rate: resolve_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
     }
     for rate in REQUESTS:
-        hits[rate], age = _hit_rate(shares, rate, requests[rate])
-        expected[rate] = float((shares * hit_probability(shares * rate, SHARED_US / SECOND)).sum())
-        oldest = max(oldest, age)
+        hits[rate], age = _hit_rate(weights, rate, requests[rate])
+        expected[rate] = float(
+            (weights * hit_probability(weights * rate, SHARED_US / SECOND)).sum()
+        )
+        max_age = max(max_age, age)
     return report(
         "cache",
         seed=SEED,
@@ -102,7 +104,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             **{f"hit_rate_{rate}": round(hits[rate], 4) for rate in REQUESTS},
             **{f"expected_hit_rate_{rate}": round(expected[rate], 4) for rate in REQUESTS},
-            "max_age_s": round(oldest / SECOND, 3),
+            "max_age_s": round(max_age / SECOND, 3),
             "requests": sum(requests.values()),
             "entities": ENTITIES,
             "started_from": "the formula's stationary state",
@@ -115,28 +117,28 @@ def run(platform: Platform, size: int | None = None) -> Json:
 def _zipf_weights() -> Array:
     """Returns each entity's fraction of the requests under Zipf's law."""
     weights = np.arange(1, ENTITIES + 1) ** -EXPONENT
-    shares: Array = weights / weights.sum()
-    return shares
+    fractions: Array = weights / weights.sum()
+    return fractions
 
 
-def _hit_rate(shares: Array, rate: int, requests: int) -> tuple[float, int]:
+def _hit_rate(weights: Array, rate: int, requests: int) -> tuple[float, int]:
     """Returns the cache hit rate and the age of the oldest value served (µs)."""
     random, path = np.random.default_rng([SEED, rate]), ReadPath()
-    _warm_caches(path, random, shares, rate)
+    _warm_caches(path, random, weights, rate)
     path.store.reads = 0
-    entities = random.choice(ENTITIES, requests, p=shares).tolist()
-    moments = _START + (random.exponential(SECOND / rate, requests).cumsum()).astype(np.int64)
-    replicas, oldest = random.integers(0, 2, requests).tolist(), 0
-    for now, replica, entity in zip(moments.tolist(), replicas, entities, strict=True):
+    entities = random.choice(ENTITIES, requests, p=weights).tolist()
+    timestamps = _START + (random.exponential(SECOND / rate, requests).cumsum()).astype(np.int64)
+    replicas, max_age = random.integers(0, 2, requests).tolist(), 0
+    for now, replica, entity in zip(timestamps.tolist(), replicas, entities, strict=True):
         path.clock.set(now)
-        oldest = max(oldest, path.read(replica, entity)[1])
-    return 1 - path.store.reads / requests, oldest
+        max_age = max(max_age, path.read(replica, entity)[1])
+    return 1 - path.store.reads / requests, max_age
 
 
-def _warm_caches(path: ReadPath, random: np.random.Generator, shares: Array, rate: int) -> None:
+def _warm_caches(path: ReadPath, random: np.random.Generator, weights: Array, rate: int) -> None:
     """Warms the caches to their steady state, with a random age for each entry."""
     ttls = np.array([shared_life(SHARED_US, key) for key in path.keys])
-    is_cached = random.random(ENTITIES) < hit_probability(shares * rate, ttls / SECOND)
+    is_cached = random.random(ENTITIES) < hit_probability(weights * rate, ttls / SECOND)
     ages = (random.random(ENTITIES) * ttls / _TICK_US).astype(np.int64) * _TICK_US
     for age in np.unique(ages)[::-1].tolist():
         path.clock.set(_START - age)

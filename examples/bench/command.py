@@ -1,4 +1,4 @@
-"""``tondo bench``."""
+"""The ``tondo bench`` command."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def bench(
     ] = None,
     size: Annotated[
         int | None,
-        typer.Option("--size", help="How many events, rows or requests to generate."),
+        typer.Option("--size", help="Number of events, rows or requests to generate."),
     ] = None,
     profile: Annotated[
         bool,

@@ -1,8 +1,8 @@
 """Measures console page load times with thousands of models and features.
 
-The pages come from the control API in a separate process, as on a cluster, but without Ray. They
-are also painted by a browser, if Playwright and Chromium are installed. If a platform with the
-flights example runs, the CPU time of its predictions is measured with and without viewers.
+The control API runs in a separate process, without Ray. If Playwright and Chromium are installed,
+the benchmark also measures time to first paint. If the flights example is deployed, it compares CPU
+time per prediction with and without console users.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from tondo.training.gallery import Metric, ModelVersion
 
 MODELS, FEATURES_PER_VIEW, _MODELS_PER_VIEW = 5_000, 20, 5
 _REPEATS, _MIN_REPEATS = 20, 2
-"""How often each page is opened; less often with fewer models."""
+"""The number of loads per page. Runs with fewer models use fewer loads."""
 _HOME = "/api/console"
 _PAGES = {
     "home": "",
@@ -58,10 +58,10 @@ _ROUNDS, _VIEWERS, _REFRESH_S = 3, 5, 5.0
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Measures every page with ``size`` models and with one, at four features per model."""
+    """Compares page load times for ``size`` models against a baseline with one model."""
     models = resolve_size(size, MODELS, 1, "models")
-    times = max(_MIN_REPEATS, _REPEATS * models // MODELS)
-    full, small = (_measure_pages(count, times) for count in (models, 1))
+    repeats = max(_MIN_REPEATS, _REPEATS * models // MODELS)
+    full, small = (_measure_pages(count, repeats) for count in (models, 1))
     cluster = platform.cluster()
     prediction = None if cluster is None else _cost_of_viewers(platform, cluster)
     return report(
@@ -118,18 +118,18 @@ def _resources(models: int) -> Iterator[Resource]:
         yield make("Deployment", name, {"family": name}, **metadata)
 
 
-def _measure_pages(models: int, times: int) -> Json:
+def _measure_pages(models: int, repeats: int) -> Json:
     with tempfile.TemporaryDirectory() as folder:
         platform = platform_at(Path(folder))
         fill(platform, models)
         key = platform.keys().create("bench", role="operator")
         with _run_api(platform) as (url, process), _client(url, key) as client:
             pages = {
-                name: _time_page(client, path, process, times) for name, path in _PAGES.items()
+                name: _time_page(client, path, process, repeats) for name, path in _PAGES.items()
             }
-            painted = _time_first_paint(url, key, max(_MIN_REPEATS, times // 5))
+            first_paint_ms = _time_first_paint(url, key, max(_MIN_REPEATS, repeats // 5))
             memory = round(process.memory_info().rss / 2**20, 1)
-    return {"pages": pages, "first_paint_ms": painted, "memory_mb": memory}
+    return {"pages": pages, "first_paint_ms": first_paint_ms, "memory_mb": memory}
 
 
 def _client(url: str, key: str) -> httpx.Client:
@@ -137,25 +137,25 @@ def _client(url: str, key: str) -> httpx.Client:
     return httpx.Client(base_url=url, headers=headers, timeout=120, trust_env=False)
 
 
-def _time_page(client: httpx.Client, path: str, server: psutil.Process, times: int) -> Json:
+def _time_page(client: httpx.Client, path: str, server: psutil.Process, repeats: int) -> Json:
     """Measures a page's response time, after one request to warm the caches.
 
     Other load on the machine hardly affects the server's CPU time.
     """
     client.get(f"{_HOME}{path}").raise_for_status()
     times_ms, before = [], cpu_s([server])
-    for _ in range(times):
+    for _ in range(repeats):
         started = time.perf_counter()
         client.get(f"{_HOME}{path}").raise_for_status()
         times_ms.append(1_000 * (time.perf_counter() - started))
     return {
         "median_ms": round(float(np.median(times_ms)), 1),
         "p95_ms": round(float(np.quantile(times_ms, 0.95)), 1),
-        "cpu_ms": round(1_000 * (cpu_s([server]) - before) / times, 1),
+        "cpu_ms": round(1_000 * (cpu_s([server]) - before) / repeats, 1),
     }
 
 
-def _time_first_paint(url: str, key: str, times: int) -> Json | None:
+def _time_first_paint(url: str, key: str, repeats: int) -> Json | None:
     """Returns each page's median time to first paint, or None without a browser."""
     chromium = shutil.which("chromium")
     if chromium is None or importlib.util.find_spec("playwright") is None:
@@ -170,7 +170,7 @@ def _time_first_paint(url: str, key: str, times: int) -> Json | None:
         )
         for name, path in _PAGES.items():
             times_ms = []
-            for _ in range(times):
+            for _ in range(repeats):
                 page.goto(f"{_HOME}{path}")
                 times_ms.append(page.wait_for_function(_PAINT).json_value())
             medians[name] = round(float(np.median(times_ms)), 1)

@@ -1,4 +1,4 @@
-"""Measures a server's CPU time, which other load on the machine hardly affects."""
+"""Measures server CPU time, which is largely unaffected by background load."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Group = Sequence[psutil.Process]
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """The result of a load test, and the CPU seconds of each group of processes during it."""
+    """A load test's results and the CPU seconds used by each process group."""
 
     measured: Json
     cpu_s: Mapping[str, float]
@@ -28,10 +28,10 @@ class Cost:
 
 
 def cost(load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
-    """Runs a load test, and measures the CPU time of the processes during it."""
+    """Runs a load test and measures the CPU time used by each process group."""
     before = {name: cpu_s(group) for name, group in groups.items()}
-    measured = load()
-    return Cost(measured, {name: cpu_s(groups[name]) - before[name] for name in groups})
+    results = load()
+    return Cost(results, {name: cpu_s(groups[name]) - before[name] for name in groups})
 
 
 def cpu_s(group: Group) -> float:
@@ -41,7 +41,7 @@ def cpu_s(group: Group) -> float:
 
 
 def serving_processes(cluster: Cluster) -> dict[str, Group]:
-    """The platform's processes on this machine, in the groups ``replicas`` and ``haproxy``."""
+    """Returns the local serving processes, grouped into ``replicas`` and ``haproxy``."""
     processes = processes_of(cluster)
     proxies = [process for process in processes if process.name() == "haproxy"]
     return {

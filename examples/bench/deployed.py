@@ -49,7 +49,7 @@ def next_requests(platform: Platform, count: int) -> list[Body]:
     period = next_period(stage)
     (request,) = first_requests(stage, period, 1, period.start)
     response = post_to_service(platform, f"{_PATH}?explain=1", request)
-    # Features as of a time before the online version's cut would all be errors.
+    # Feature lookups fail for timestamps before the online version's cut.
     positions = [view["position"] for row in response["provenance"] for view in row.values()]
     cuts = [position["cut"] for position in positions if position]
     return first_requests(stage, period, count, max([period.start, *cuts]))
@@ -65,12 +65,12 @@ def measure_rollouts(platform: Platform) -> Json:
     running_cluster(platform)
     with platform.gallery() as gallery:
         champion = gallery.get(FAMILY, CHAMPION).version
-        others = [
+        candidates = [
             version.version
             for version in gallery.list(FAMILY)
             if version.pruned_at is None and version.version != champion
         ]
-    if not others:
+    if not candidates:
         raise NotFound(f"{FAMILY} has only one version", "Run tondo demo.")
     deploys, rollbacks = [], []
     with open_model(platform, FAMILY) as predict:
@@ -78,7 +78,9 @@ def measure_rollouts(platform: Platform) -> Json:
         try:
             for _ in range(_ROUNDS):
                 deploys.append(
-                    _time_switch(traffic, others[-1], lambda: _promote(platform, others[-1]))
+                    _time_switch(
+                        traffic, candidates[-1], lambda: _promote(platform, candidates[-1])
+                    )
                 )
                 rollbacks.append(
                     _time_switch(traffic, champion, lambda: order(platform, FAMILY, UNDO, _ACTOR))

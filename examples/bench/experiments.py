@@ -75,10 +75,10 @@ def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str
     alarms = np.zeros(3)
     for start in range(0, runs, _BATCH_SIZE):
         scores, units = _scores(random, draw, min(_BATCH_SIZE, runs - start))
-        beyond = np.abs(scores) > _critical_value()
+        exceeds = np.abs(scores) > _critical_value()
         valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
         alarms += [
-            each.any(axis=1).sum() for each in (valid, beyond, beyond[:, _daily_indexes(beyond)])
+            each.any(axis=1).sum() for each in (valid, exceeds, exceeds[:, _daily_indexes(exceeds)])
         ]
     names = ("always_valid", "t_test_at_every_unit", f"t_test_on_{DAYS}_days")
     return dict(zip(names, (alarms / runs).round(4).tolist(), strict=True))
@@ -86,40 +86,42 @@ def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str
 
 def false_mismatch_rates(random: np.random.Generator, runs: int) -> dict[str, float]:
     """Returns the fraction of evenly split experiments flagged for sample ratio mismatch."""
-    limit, broken = chi_square_quantile(SAMPLE_RATIO_ALPHA, 1), np.zeros(2)
+    limit, flagged = chi_square_quantile(SAMPLE_RATIO_ALPHA, 1), np.zeros(2)
     units = np.arange(1.0, 2 * UNITS + 1)
     for start in range(0, runs, _BATCH_SIZE):
-        first = random.integers(0, 2, (min(_BATCH_SIZE, runs - start), len(units))).cumsum(axis=1)
-        beyond = ((2 * first - units) ** 2 / units > limit)[:, 2 * MIN_UNITS - 1 :]
-        broken += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily_indexes(beyond)])]
+        arm_size = random.integers(0, 2, (min(_BATCH_SIZE, runs - start), len(units))).cumsum(
+            axis=1
+        )
+        beyond = ((2 * arm_size - units) ** 2 / units > limit)[:, 2 * MIN_UNITS - 1 :]
+        flagged += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily_indexes(beyond)])]
     names = ("looked_at_every_unit", f"looked_on_{DAYS}_days")
-    return dict(zip(names, (broken / runs).round(4).tolist(), strict=True))
+    return dict(zip(names, (flagged / runs).round(4).tolist(), strict=True))
 
 
 def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> dict[str, Any]:
     """Measures how often a shift of ``shift`` standard deviations is reported as drift."""
     edges = tuple(NormalDist().inv_cdf(k / _BINS) for k in range(1, _BINS))
-    below = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
+    cdf = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
     before = random.multinomial(rows, [1 / _BINS] * _BINS, runs)
-    after = random.multinomial(rows, np.diff(below), runs)
-    ours = usual = 0
+    after = random.multinomial(rows, np.diff(cdf), runs)
+    ours = psi_hits = 0
     for counts in zip(before.tolist(), after.tolist(), strict=True):
         old, new = (Histogram(edges, tuple(count)) for count in counts)
         ours += bool(check({"x": old}, {"x": new}).drifted)
-        usual += psi(old, new) > 0.1
-    return {"shift": shift, "rows": rows, "drifted": ours / runs, "psi_above_0.1": usual / runs}
+        psi_hits += psi(old, new) > 0.1
+    return {"shift": shift, "rows": rows, "drifted": ours / runs, "psi_above_0.1": psi_hits / runs}
 
 
 def _units_to_detect(random: np.random.Generator, runs: int) -> dict[str, float]:
     """Returns the median units per arm to detect an effect of 0.1 standard deviations.
 
-    The t-test needs a size that is planned for this effect (80 % power) and looks only once.
+    The t-test runs once, at a sample size chosen to detect this effect with 80% power.
     """
     scores, units = _scores(random, METRICS["normal"], runs, EFFECT)
     valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
-    first = np.where(valid.any(axis=1), valid.argmax(axis=1) + MIN_UNITS, np.inf)
+    sizes = np.where(valid.any(axis=1), valid.argmax(axis=1) + MIN_UNITS, np.inf)
     planned = 2 * ((_critical_value() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
-    return {"always_valid": float(np.median(first)), "t_test_of_planned_size": round(planned)}
+    return {"always_valid": float(np.median(sizes)), "t_test_of_planned_size": round(planned)}
 
 
 def _scores(
@@ -127,7 +129,7 @@ def _scores(
 ) -> tuple[Floats, Floats]:
     """Returns the z-score between two arms after each pair of units, once testing starts.
 
-    Also returns the units of both arms together.
+    Also returns the combined sample size at each point.
     """
     count = np.arange(1.0, UNITS + 1)
     means, variances = [], []
@@ -142,7 +144,7 @@ def _scores(
 
 
 def _daily_indexes(looks: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
-    """Returns the indexes of the checks made by someone who checks once a day."""
+    """Returns one evenly spaced index per day, to simulate checking the results daily."""
     return np.linspace(0, looks.shape[1] - 1, DAYS).astype(np.int64)
 
 

@@ -1,7 +1,7 @@
-"""Joins the example's year of flights with all features, and compares every value with SQL.
+"""Computes all features for a year of flights and checks every value against DuckDB.
 
-The SQL is tuned to the data: every report arrives a fixed time after its event, so a window is the
-difference of two running sums, each found by an ASOF join.
+The SQL exploits the fact that every event arrives with a fixed delay. Each window is therefore the
+difference of two running sums, which are looked up with ASOF joins.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _REFS = (
 )
 _MINUTE, _HOUR = 60_000_000, 3_600_000_000
 _REPORT_LAG = 5 * _MINUTE
-"""How long after a departure or landing its report arrives."""
+"""The delay between a departure or landing and the arrival of its event (µs)."""
 _LAST_LANDING = ("arr_delay", "landed_at")
 _WEATHER = ("temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib")
 
@@ -76,7 +76,7 @@ _TIME_AND_DELAY = {
 
 
 def join_flights() -> tuple[Json, float]:
-    """Joins every flight of the year both ways. Raises AssertionError for any difference.
+    """Runs the join in both Tondo and DuckDB. Raises AssertionError if the results differ.
 
     Returns the values for the report, and the ratio of our time to DuckDB's.
     """
@@ -119,7 +119,7 @@ def _join_in_sql(
 
 
 def _load(connection: Any, name: str, table: pa.Table) -> None:
-    """Copies a table into DuckDB, with times in µs; not measured."""
+    """Copies a table into DuckDB, converting timestamps to µs. This step is not timed."""
     columns = {
         field.name: as_dtype(table.column(field.name), "time").cast(pa.int64())
         if pa.types.is_timestamp(field.type)
@@ -132,7 +132,7 @@ def _load(connection: Any, name: str, table: pa.Table) -> None:
 
 
 def _statements() -> list[tuple[str, str]]:
-    """A query for each view, with its columns and ``n``, the row of the spine."""
+    """Returns (view name, SQL) pairs. Each query also selects the spine row number, ``n``."""
     landings = _latest_sql("landings", "tailnum", "landed_at", _REPORT_LAG, 168, _LAST_LANDING)
     weather = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER)
     return [
@@ -164,9 +164,9 @@ def _windows_sql(view: _WindowedView) -> str:
     return f"with running as materialized ({running}) {query}"
 
 
-def _asof(name: str, keys: tuple[str, ...], later: str) -> str:
-    equal = " and ".join(f"s.{key} = {name}.{key}" for key in keys)
-    return f"asof left join running {name} on {equal} and {later}"
+def _asof(name: str, keys: tuple[str, ...], time_condition: str) -> str:
+    key_condition = " and ".join(f"s.{key} = {name}.{key}" for key in keys)
+    return f"asof left join running {name} on {key_condition} and {time_condition}"
 
 
 def _window_columns(names: tuple[str, str, str], low: str, keys: tuple[str, ...]) -> list[str]:
@@ -185,7 +185,7 @@ def _window_columns(names: tuple[str, str, str], low: str, keys: tuple[str, ...]
 def _latest_sql(
     events: str, key: str, time: str, lag: int, ttl_h: int, columns: tuple[str, ...]
 ) -> str:
-    """The last non-null value of each column, unless it is more than ``ttl_h`` hours old."""
+    """Returns SQL for each column's latest non-null value within the last ``ttl_h`` hours."""
     q, selects, joins = "s.departed_at", ["s.n"], []
     for name in columns:
         value = f"case when {q} - {name}_.t <= {ttl_h * _HOUR} then {name}_.x end"
@@ -201,16 +201,16 @@ def _latest_sql(
 
 
 def _compare(plan: ServicePlan, joined: pa.Table, expected: Mapping[str, pa.Array]) -> int:
-    """Compares all values exactly; returns their number. Raises AssertionError if one differs."""
+    """Asserts that all values match exactly and returns the number of values compared."""
     for output in plan.outputs:
-        ours = _floats(joined.column(output.column).combine_chunks())
-        theirs = _floats(expected[output.column])
-        differs = ~((ours == theirs) | (np.isnan(ours) & np.isnan(theirs)))
+        actual = _floats(joined.column(output.column).combine_chunks())
+        reference = _floats(expected[output.column])
+        differs = ~((actual == reference) | (np.isnan(actual) & np.isnan(reference)))
         if differs.any():
             row = int(np.argmax(differs))
             raise AssertionError(
-                f"{output.column}: {int(differs.sum())} values differ, the first in row {row}: "
-                f"{ours[row]} is not {theirs[row]}"
+                f"{output.column}: {int(differs.sum())} values differ, starting at row {row}: "
+                f"got {actual[row]}, expected {reference[row]}"
             )
     return len(plan.outputs) * len(joined)
 

@@ -64,18 +64,18 @@ def run(platform: Platform, size: int | None = None) -> Json:
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         catalog, gallery_file = Path(folder, "catalog.db"), Path(folder, "gallery.db")
         created = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
-        bare = _baseline_insert_rate(Path(folder) / "bare.db")
+        baseline_rate = _baseline_insert_rate(Path(folder) / "bare.db")
         with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
             times_ms, cost = measure(lambda: _search(gallery, versions))
-        stored = gallery_file.stat().st_size
+        file_size = gallery_file.stat().st_size
         resync_s = _time_resync(Path(folder) / "loop", versions // PER_FAMILY)
     mlflow_python = platform.settings.bench.mlflow_python
     command = [mlflow_python, str(_MLFLOW), str(_MLFLOW_VERSIONS), str(CREATORS)]
     mlflow = run_engine("MLflow", command) if mlflow_python else {}
     try:
-        switched: Json | str = measure_rollouts(platform)
+        rollouts: Json | str = measure_rollouts(platform)
     except (NotFound, Unavailable) as error:
-        switched = f"not measured: {error.what}"
+        rollouts = f"not measured: {error.what}"
 
     def vs_mlflow(ours: float, name: str) -> float | None:
         return ours / mlflow[name] if mlflow else None
@@ -88,17 +88,17 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "versions": versions,
             "creators": CREATORS,
             **created,
-            "bare_creations_per_s": round(bare),
+            "bare_creations_per_s": round(baseline_rate),
             **{name: round(ms, 2) for name, ms in times_ms.items()},
             "search_memory_bytes": cost.added_memory_bytes,
-            "bytes_per_version": stored // versions,
+            "bytes_per_version": file_size // versions,
             "mlflow": mlflow or _NO_MLFLOW,
             "resync_deployments": versions // PER_FAMILY,
             "resync_s": round(resync_s, 2),
-            "switching": switched,
+            "switching": rollouts,
         },
         ratios={
-            "creations_vs_bare_table": created["creations_per_s"] / bare,
+            "creations_vs_bare_table": created["creations_per_s"] / baseline_rate,
             "creations_vs_mlflow": vs_mlflow(created["creations_per_s"], "creations_per_s"),
             "label_search_vs_mlflow": vs_mlflow(times_ms["label_p99_ms"], "label_p99_ms"),
         },
@@ -107,7 +107,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def create_versions(catalog_db: Database, registry_db: Database, versions: int) -> Json:
-    """Creates all versions through the commands of the control plane."""
+    """Creates model versions concurrently through the control plane and returns statistics."""
     clock, families = SystemClock(), versions // PER_FAMILY
     with Catalog(catalog_db, clock) as catalog, SqlGallery(registry_db, clock) as gallery:
         service = ControlService(catalog, gallery, dict)
@@ -192,25 +192,25 @@ def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
     """
     families, rng = versions // PER_FAMILY, random.Random(SEED)
 
-    def having(name: str, value: str) -> Search:
+    def search_by(name: str, value: str) -> Search:
         return Search((Condition(name, "=", value),), limit=PAGE)
 
     def family() -> str:
         return family_name(rng.randrange(families))
 
-    def above() -> Condition:
+    def min_auc() -> Condition:
         return Condition("auc", ">", rng.uniform(0, 0.95))
 
     kinds: dict[str, Callable[[], Search]] = {
         "page": lambda: Search(limit=PAGE, after=(family(), rng.randint(2, PER_FAMILY))),
-        "family": lambda: having("family", family()),
-        "label": lambda: having("team", f"team{rng.randrange(_TEAMS)}"),
-        "metric": lambda: Search((above(),), "auc", limit=PAGE),
-        "newest_by_metric": lambda: Search((above(),), limit=PAGE),
-        "table": lambda: having("table", f"lake.table{rng.randrange(_TABLES)}"),
-        "fingerprint": lambda: having("fingerprint", f"{rng.randrange(families):012x}"),
-        "run": lambda: having("run", f"run-{rng.randrange(versions)}"),
-        "parent": lambda: having("parent", f"{family()}:{rng.randint(1, PER_FAMILY - 1)}"),
+        "family": lambda: search_by("family", family()),
+        "label": lambda: search_by("team", f"team{rng.randrange(_TEAMS)}"),
+        "metric": lambda: Search((min_auc(),), "auc", limit=PAGE),
+        "newest_by_metric": lambda: Search((min_auc(),), limit=PAGE),
+        "table": lambda: search_by("table", f"lake.table{rng.randrange(_TABLES)}"),
+        "fingerprint": lambda: search_by("fingerprint", f"{rng.randrange(families):012x}"),
+        "run": lambda: search_by("run", f"run-{rng.randrange(versions)}"),
+        "parent": lambda: search_by("parent", f"{family()}:{rng.randint(1, PER_FAMILY - 1)}"),
     }
     times_ms: dict[str, float] = {}
     for name, search in kinds.items():
@@ -271,5 +271,5 @@ def _time_resync(folder: Path, deployments: int) -> float:
         started = time.perf_counter()
         plane.step()
     replicas = world.replicas() or ()
-    assert all(len(replica) == deployments for replica in replicas), "a replica lacks models"
+    assert all(len(replica) == deployments for replica in replicas), "a replica is missing models"
     return world.loaded_at - started

@@ -1,8 +1,8 @@
-"""Compares the gateway's overhead with a raw Serve echo and with LiteLLM's proxy.
+"""Compares the gateway's overhead with a Ray Serve echo app and the LiteLLM proxy.
 
-All arms call one local model server without latency, in the same run, with the same clients in C.
-Our gateway has a key, limits, a budget and pattern guardrails; LiteLLM has a key. The echo measures
-Serve alone: it calls no model server, so that call counts as overhead of our gateway.
+Both gateways call the same zero-latency stub LLM server and use the same load generator. Tondo
+enforces an API key, rate limits, a budget and pattern guardrails, while LiteLLM only checks a key.
+The echo app makes no upstream call, so that call counts toward Tondo's overhead.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _MESSAGES = [
 
 @dataclass(frozen=True, slots=True)
 class Arm:
-    """The address of one arm, and its processes."""
+    """The URL and processes of one server under test."""
 
     url: str
     processes: Group = ()
@@ -91,7 +91,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 @contextmanager
 def _arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
-    """Runs all arms."""
+    """Starts all servers under test and yields them by name."""
     with ExitStack() as stack:
         upstream = stack.enter_context(model_server())
         serve = stack.enter_context(echo_and_gateway(folder, upstream))
@@ -108,7 +108,7 @@ def _arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
 
 @contextmanager
 def model_server() -> Iterator[str]:
-    """Runs the local model server in its own process; yields its address."""
+    """Runs the stub LLM server in a subprocess and yields its URL."""
     port = free_port()
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.model_server", str(port)]
@@ -118,7 +118,7 @@ def model_server() -> Iterator[str]:
 
 @contextmanager
 def _litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
-    """Runs LiteLLM's proxy from its own environment, with a key."""
+    """Runs the LiteLLM proxy in a separate Python environment, with API key authentication."""
     port, config = free_port(), folder / "litellm.yaml"
     server = {"model": "openai/bench", "api_base": upstream + MODELS["m"], "api_key": "none"}
     settings = {
@@ -135,9 +135,9 @@ def _litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
 
 
 def _measure_arms(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
-    """Measures the arms in turn for several rounds, so that other load affects all equally.
+    """Returns each server's median results over several rounds.
 
-    Returns the medians of each arm.
+    The rounds are interleaved so that background load affects all servers equally.
     """
     rounds = [
         {name: _measure_arm(client, arm) for name, arm in arms.items()} for _ in range(_ROUNDS)
@@ -167,7 +167,7 @@ def _measure_arm(client: Path, arm: Arm) -> dict[str, float]:
 
 
 def _added_latency(requests: Mapping[str, Json]) -> Json:
-    """The latency that our gateway adds to a request, with one connection."""
+    """Returns the median latency that the gateway adds on a single connection."""
     ours = requests["ours"]["p50_us"]
     return {
         "added_median_ms": round((ours - requests["echo"]["p50_us"]) / 1_000, 3),
@@ -183,7 +183,7 @@ def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
         if name != "echo"
     }
     ours, direct = streams["ours"], streams["direct"]
-    first = {
+    by_length = {
         "8 words": read_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
         "64 words": read_streams(client, arms["ours"], "m", 16, at_once=8),
     }
@@ -191,7 +191,7 @@ def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
         "streams": CONCURRENCY if ours["whole"] == ours["requests"] else 0,
         "inter_token_p99_ms": round((ours["gap_p99_us"] - direct["gap_p99_us"]) / 1_000, 2),
         "first_token_ms": {
-            length: round(read["first_p50_us"] / 1_000, 2) for length, read in first.items()
+            length: round(stats["first_p50_us"] / 1_000, 2) for length, stats in by_length.items()
         },
         "streaming": streams,
     }
@@ -208,17 +208,17 @@ def read_streams(
     return open_loop(client, arm.target(model, stream=True), load)
 
 
-def _memory(client: Path, ours: Arm, streams: int) -> Json:
-    """The gateway's memory after a fifth of the streams, and after all."""
-    fifth, sizes = streams // 5, []
-    for count in (fifth, streams - fifth):
-        read = read_streams(client, ours, "burst", count)
-        if read["whole"] < count:
-            return {"memory_mb": f"{count - read['whole']} of {count} streams were incomplete"}
-        sizes.append(sum(process.memory_info().rss for process in ours.processes))
+def _memory(client: Path, gateway: Arm, streams: int) -> Json:
+    """Measures the gateway's memory growth between 20% and 100% of the streams."""
+    warmup, sizes = streams // 5, []
+    for count in (warmup, streams - warmup):
+        stats = read_streams(client, gateway, "burst", count)
+        if stats["whole"] < count:
+            return {"memory_mb": f"{count - stats['whole']} of {count} streams were incomplete"}
+        sizes.append(sum(process.memory_info().rss for process in gateway.processes))
     return {
         "memory_mb": [round(size / 1e6, 1) for size in sizes],
-        "memory_bytes_per_stream": round((sizes[1] - sizes[0]) / (streams - fifth)),
+        "memory_bytes_per_stream": round((sizes[1] - sizes[0]) / (streams - warmup)),
     }
 
 

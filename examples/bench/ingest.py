@@ -1,9 +1,8 @@
-"""Measures ingestion of files into the lake, compared with plain pyarrow, and its memory use.
+"""Measures the speed and memory use of file ingestion against plain pyarrow.
 
-The baseline reads a clean Parquet file and writes it again with the same compression. It does not
-sort the rows, hash the file or commit anything. ``checks_share`` is the share of the time that goes
-into checking types and times: reading with the checks takes longer than pyarrow reading the same
-pieces. The memory for a large file is compared with that for a million rows.
+The baseline rewrites a valid Parquet file with the same compression, without sorting, hashing or
+committing. ``checks_share`` is the fraction of ingestion time spent validating types and
+timestamps. Peak memory for a large file is compared with peak memory for one million rows.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from tondo.features.system.clock import SystemClock
 SEED = 2013
 ROWS, MILLION = 10_000_000, 1_000_000
 ROUNDS, PROCESSES = 7, 3
-"""The number of repetitions for times and for memory; the report has the medians."""
+"""The number of timing runs and memory runs. The report contains the medians."""
 _PART_ROWS = 250_000
 _SECOND = 1_000_000
 _SOURCE = Source(
@@ -52,16 +51,17 @@ _SOURCE = Source(
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs all parts; ``size`` is the number of rows of the large file.
+    """Runs the ingestion benchmark with ``size`` rows in the large file.
 
-    The ratio of memory is null up to a million rows. Raises BadInput below 1,000 rows.
+    The memory ratio is null unless ``size`` exceeds one million. Raises BadInput if ``size`` is
+    less than 1,000.
     """
     rows = resolve_size(size, ROWS, 1_000, "rows")
     small_rows = min(rows, MILLION)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         file = write_payments(Path(folder, "few.parquet"), small_rows)
         rounds = [_round(file) for _ in range(ROUNDS)]
-        texts = {
+        text_s = {
             "csv": _seconds(_ingest, _as_csv(file)),
             "ndjson": _seconds(_ingest, _as_ndjson(file)),
         }
@@ -69,8 +69,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         if rows > small_rows:
             large = _peak_memory(write_payments(Path(folder, "many.parquet"), rows))
     seconds = {part: median(each[part] for each in rounds) for part in rounds[0]}
-    times = [each["ingest"] / each["pyarrow"] for each in rounds]
-    checks = [(each["checked"] - each["read"]) / each["ingest"] for each in rounds]
+    time_ratios = [each["ingest"] / each["pyarrow"] for each in rounds]
+    check_fractions = [(each["checked"] - each["read"]) / each["ingest"] for each in rounds]
     return report(
         "ingest",
         seed=SEED,
@@ -78,16 +78,16 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "rows": rows,
             "rows_per_s_parquet": round(small_rows / seconds["ingest"]),
-            **{f"rows_per_s_{kind}": round(small_rows / took) for kind, took in texts.items()},
-            **{f"{part}_seconds": round(took, 3) for part, took in seconds.items()},
-            "time_vs_pyarrow_by_round": [round(ratio, 3) for ratio in times],
-            "checks_share_by_round": [round(ratio, 3) for ratio in checks],
+            **{f"rows_per_s_{kind}": round(small_rows / secs) for kind, secs in text_s.items()},
+            **{f"{part}_seconds": round(secs, 3) for part, secs in seconds.items()},
+            "time_vs_pyarrow_by_round": [round(ratio, 3) for ratio in time_ratios],
+            "checks_share_by_round": [round(ratio, 3) for ratio in check_fractions],
             "peak_memory_bytes": large,
             "million_rows_peak_memory_bytes": memory,
         },
         ratios={
-            "time_vs_pyarrow": median(times),
-            "checks_share": median(checks),
+            "time_vs_pyarrow": median(time_ratios),
+            "checks_share": median(check_fractions),
             "peak_memory_vs_million_rows": None if large is None else large / memory,
         },
         packages=("numpy", "pyarrow", "pyiceberg"),
@@ -95,7 +95,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def write_payments(path: Path, rows: int) -> Path:
-    """Writes ``rows`` payments as Parquet, in the order in which they arrived."""
+    """Writes ``rows`` synthetic payments to a Parquet file, sorted by arrival time."""
     random = np.random.default_rng(SEED)
     parts = (
         _payments(random, start, min(_PART_ROWS, rows - start))
@@ -137,9 +137,9 @@ def _as_csv(file: Path) -> Path:
 def _as_ndjson(file: Path) -> Path:
     path = file.with_suffix(".ndjson")
     with path.open("wb") as lines:
-        for piece in _read_batches(file):
+        for batch in _read_batches(file):
             lines.writelines(
-                orjson.dumps(row, option=orjson.OPT_APPEND_NEWLINE) for row in piece.to_pylist()
+                orjson.dumps(row, option=orjson.OPT_APPEND_NEWLINE) for row in batch.to_pylist()
             )
     return path
 
@@ -165,9 +165,9 @@ def _copy(file: Path) -> None:
 
 
 def _check(file: Path) -> None:
-    (data,), screen = data_files([file]), RowValidator(_SOURCE, SystemClock().now())
+    (data,), validator = data_files([file]), RowValidator(_SOURCE, SystemClock().now())
     for rows in TypedRows.of(data, _SOURCE.columns, _SOURCE.format).tables():
-        screen.accept(rows, file.name)
+        validator.accept(rows, file.name)
 
 
 def _read(file: Path) -> None:
@@ -177,13 +177,13 @@ def _read(file: Path) -> None:
 
 def _read_batches(file: Path) -> Iterator[pa.Table]:
     """Reads the file with plain pyarrow, using ingestion's batch size and options."""
-    with pq.ParquetFile(file, pre_buffer=False) as opened:
-        for batch in opened.iter_batches(PIECE_ROWS):
+    with pq.ParquetFile(file, pre_buffer=False) as reader:
+        for batch in reader.iter_batches(PIECE_ROWS):
             yield pa.Table.from_batches([batch])
 
 
 def _peak_memory(file: Path) -> float:
-    """The bytes that ingesting a file adds to a new process; the median of several runs."""
+    """Returns the median memory growth (bytes) from ingesting a file in a fresh process."""
     return median(in_new_process(_added_memory, file) for _ in range(PROCESSES))
 
 

@@ -63,7 +63,7 @@ LIMITED = replace(
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs both parts; ``size`` is the number of events in batch. Raises BadInput below 20,000."""
+    """Runs the batch and streaming benchmarks. ``size`` is the batch event count (min. 20,000)."""
     events = resolve_size(size, EVENTS, 20_000)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         batch = _batch(Path(folder), events)

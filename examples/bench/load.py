@@ -1,4 +1,4 @@
-"""Runs the load generator of the HTTP benchmarks, which is in C to use little CPU."""
+"""Builds and runs the HTTP load generator, which is written in C to minimize its CPU use."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _IDLE = ("chrt", "-i", "0")
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The address of a server, and the request bodies to send in turn."""
+    """A server URL and the request bodies to cycle through."""
 
     url: str
     bodies: Sequence[bytes]
@@ -38,7 +38,7 @@ class Target:
 class OpenLoop:
     """A load that sends requests at random times without waiting for responses.
 
-    ``rate`` is the mean per second. ``words`` is the length of a complete streamed response.
+    ``rate`` is the mean requests per second. ``words`` is the length of a complete stream.
     """
 
     rate: float
@@ -63,7 +63,7 @@ def build_client(folder: Path) -> Path:
 
 
 def _request_bytes(target: Target, body: bytes) -> bytes:
-    """One complete HTTP request."""
+    """Serializes an HTTP POST request."""
     parts = urlsplit(target.url)
     lines = [
         f"POST {parts.path or '/'} HTTP/1.1",
@@ -77,7 +77,7 @@ def _request_bytes(target: Target, body: bytes) -> bytes:
 
 
 def closed_loop(client: Path, target: Target, connections: int, seconds: float) -> Json:
-    """Measures sequential requests on each connection."""
+    """Runs a closed-loop load test: each connection waits for a response before sending again."""
     with _run_generator(client, target, (connections, seconds)) as process:
         return _result(process)
 
@@ -95,7 +95,7 @@ def open_loop(client: Path, target: Target, load: OpenLoop) -> Json:
 
 
 def saturate(client: Path, target: Target, requests: int, connections: int) -> Json:
-    """Measures the throughput with all requests due at once; their latencies are meaningless."""
+    """Measures peak throughput by scheduling all requests at once. Ignore the latencies."""
     return open_loop(client, target, OpenLoop(_UNLIMITED_RATE, requests, connections))
 
 
@@ -103,7 +103,7 @@ def saturate(client: Path, target: Target, requests: int, connections: int) -> J
 def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callable[[], Json]]:
     """Runs a load in the background; the yielded function stops it and returns its results.
 
-    It simulates clients on other machines, so it only gets the CPU time that nothing else wants.
+    The generator simulates remote clients, so it runs at idle CPU priority.
     """
     with _run_generator(client, target, load.numbers, _IDLE) as process:
         assert process.stdout is not None
@@ -118,11 +118,11 @@ def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callabl
 
 @contextmanager
 def _run_generator(
-    client: Path, target: Target, numbers: Sequence[float], prefix: Sequence[str] = ()
+    client: Path, target: Target, arguments: Sequence[float], prefix: Sequence[str] = ()
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the load generator until the end of the block."""
     parts = urlsplit(target.url)
-    connections, seconds, *more = map(str, numbers)
+    connections, seconds, *extra = map(str, arguments)
     with tempfile.NamedTemporaryFile(dir=client.parent) as file:
         for body in target.bodies:
             request = _request_bytes(target, body)
@@ -136,7 +136,7 @@ def _run_generator(
             seconds,
             file.name,
         ]
-        with subprocess.Popen([*prefix, *command, *more], stdout=subprocess.PIPE) as process:
+        with subprocess.Popen([*prefix, *command, *extra], stdout=subprocess.PIPE) as process:
             try:
                 yield process
             finally:

@@ -1,9 +1,9 @@
-"""Serves thousands of models from one replica with memory for a quarter of them.
+"""Benchmarks one replica serving thousands of models, only a quarter of which fit in memory.
 
-Requests follow Zipf's law, in an open loop: Poisson arrivals, with latency from the due time. They
-go to the HTTP application of a production replica, without Ray and HAProxy. The models are one
-package of 100 trees under many names, each with its own session. Afterwards, the hottest model is
-measured alone, and while a scan requests many others once.
+Model popularity follows Zipf's law. Requests are open-loop Poisson arrivals, and latency is
+measured from the scheduled time. They call the replica's ASGI app directly, without Ray or HAProxy.
+All models share one 100-tree package but have separate sessions. Finally, the most popular model is
+measured both in isolation and during a scan of other models.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from tondo.training.package.memory import release_memory
 SEED = 28
 MODELS, EXPONENT, OVERCOMMIT = 5_000, 1.1, 4
 _REQUESTS, _SCAN = 2, 0.1
-"""Requests per model: by Zipf's law, and in the scan."""
+"""The mean requests per model in the Zipf phase and in the scan phase."""
 _RATE, _SCAN_RATE = 200.0, 20.0
 _EVENTS, _TTL_US = 20_000, 3_600_000_000
 _HOT = "model-0"
@@ -52,7 +52,7 @@ Floats = np.ndarray[Any, np.dtype[np.float64]]
 
 @dataclass(frozen=True, slots=True)
 class Latencies:
-    """The latency of each request from its due time, and whether its model had to be loaded."""
+    """Per-request latencies (ms from the scheduled time) and cold-start flags."""
 
     ms: Floats
     is_cold: np.ndarray[Any, np.dtype[np.bool_]]
@@ -104,35 +104,35 @@ class ManyModels:
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs all parts; ``size`` is the number of models. Raises BadInput below 100."""
+    """Runs the benchmark with ``size`` models. Raises BadInput for fewer than 100."""
     return in_new_process(measure_models, resolve_size(size, MODELS, 100, "models"))
 
 
 def measure_models(count: int) -> Json:
     """Benchmarks ``count`` models, configuring this process like a replica."""
     with tempfile.TemporaryDirectory() as folder:
-        many = ManyModels(Path(folder), count)
+        replica = ManyModels(Path(folder), count)
         release_memory()
         before = resident_bytes()
-        start_s = many.start()
+        start_s = replica.start()
         tune_interpreter()
-        result = _measure(many, before, start_s)
-        many.slots.close()
+        result = _measure(replica, before, start_s)
+        replica.slots.close()
         return result
 
 
-def _measure(many: ManyModels, before: int, start_s: float) -> Json:
+def _measure(replica: ManyModels, before: int, start_s: float) -> Json:
     random = np.random.default_rng(SEED)
-    count = len(many.models)
+    count = len(replica.models)
     weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
-    drawn = random.choice(count, _REQUESTS * count, p=weights / weights.sum())
-    overall = asyncio.run(_open_loop(many, _arrivals(random, _RATE, drawn.tolist())))
-    memory, counts = resident_bytes() - before, many.cache.counts()
+    choices = random.choice(count, _REQUESTS * count, p=weights / weights.sum())
+    overall = asyncio.run(_open_loop(replica, _arrivals(random, _RATE, choices.tolist())))
+    memory, counts = resident_bytes() - before, replica.cache.counts()
     scan = random.permutation(count)[: int(_SCAN * count)].tolist()
     hot = _arrivals(random, _RATE, [0] * int(len(scan) * _RATE / _SCAN_RATE))
-    alone = asyncio.run(_open_loop(many, hot))
-    scanned = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
-    with_scan = asyncio.run(_open_loop(many, scanned, only=_HOT))
+    isolated = asyncio.run(_open_loop(replica, hot))
+    mixed_arrivals = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
+    with_scan = asyncio.run(_open_loop(replica, mixed_arrivals, only=_HOT))
     return report(
         "models",
         seed=SEED,
@@ -141,7 +141,7 @@ def _measure(many: ManyModels, before: int, start_s: float) -> Json:
             "models": count,
             "requests": len(overall.ms),
             "requests_per_s": _RATE,
-            "budget_bytes": many.budget,
+            "budget_bytes": replica.budget,
             "start_s": round(start_s, 2),
             "loaded_models": counts.models,
             "loads": counts.loads,
@@ -152,32 +152,32 @@ def _measure(many: ManyModels, before: int, start_s: float) -> Json:
             "p99_ms": _percentile(overall.ms, 99),
             "cold_p50_ms": _percentile(overall.ms[overall.is_cold], 50),
             "cold_p99_ms": _percentile(overall.ms[overall.is_cold], 99),
-            "hot_p99_ms": _percentile(alone.ms, 99),
+            "hot_p99_ms": _percentile(isolated.ms, 99),
             "hot_p99_during_scan_ms": _percentile(with_scan.ms, 99),
         },
         ratios={
-            "memory_vs_budget": memory / many.budget,
-            "p95_vs_hot_alone": _percentile(overall.ms, 95) / _percentile(alone.ms, 95),
+            "memory_vs_budget": memory / replica.budget,
+            "p95_vs_hot_alone": _percentile(overall.ms, 95) / _percentile(isolated.ms, 95),
             "hot_p99_during_scan_vs_alone": _percentile(with_scan.ms, 99)
-            / _percentile(alone.ms, 99),
+            / _percentile(isolated.ms, 99),
         },
         packages=("onnxruntime", "numpy"),
     )
 
 
 async def _open_loop(
-    many: ManyModels, arrivals: Sequence[tuple[float, int]], only: str = ""
+    replica: ManyModels, arrivals: Sequence[tuple[float, int]], only: str = ""
 ) -> Latencies:
-    """Sends each request when it is due (seconds), even if others are still unanswered.
+    """Sends each request at its scheduled time (seconds) without waiting for earlier responses.
 
-    Returns the results of all models, or only of the model ``only``.
+    If ``only`` is set, returns only that model's latencies.
     """
     latencies, cold = list[float](), list[bool]()
-    bodies, started = itertools.cycle(many.bodies), time.perf_counter()
+    bodies, started = itertools.cycle(replica.bodies), time.perf_counter()
 
     async def predict(due: float, model: DesiredModel) -> None:
-        is_cold = many.cache.peek(model.key) is None
-        await many.predict(model.name, next(bodies))
+        is_cold = replica.cache.peek(model.key) is None
+        await replica.predict(model.name, next(bodies))
         if only in ("", model.name):
             latencies.append(1e3 * (time.perf_counter() - started - due))
             cold.append(is_cold)
@@ -185,7 +185,7 @@ async def _open_loop(
     async with asyncio.TaskGroup() as requests:
         for due, number in arrivals:
             await asyncio.sleep(started + due - time.perf_counter())
-            requests.create_task(predict(due, many.models[number]))
+            requests.create_task(predict(due, replica.models[number]))
     return Latencies(np.array(latencies), np.array(cold))
 
 

@@ -1,7 +1,7 @@
 """Benchmarks Cassandra and the shared Redis cache, if they are configured.
 
-How many servers and replicas a platform needs follows from the CPU time on both sides of the
-connection, which other load on the machine hardly changes.
+Reports client and server CPU time, which determines the required number of replicas and servers and
+is largely unaffected by background load.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ _NO_REDIS = "not measured: no shared cache is configured (TONDO_ONLINE_CACHE_RED
 Plans = Mapping[str, ServicePlan]
 """Service plans by name. Two sizes separate the per-request cost from the per-view cost."""
 ServerTime = Callable[[], float | None]
-"""Returns the CPU seconds of a server so far, or None if they are unknown."""
+"""Returns a server's cumulative CPU seconds, or None if unavailable."""
 
 
 def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Json:
-    """Measures reads in an open loop, then the CPU time of reads and writes, in a new keyspace.
+    """Measures Cassandra's read latency and CPU cost in a temporary keyspace.
 
-    The first plan has all views of the others. If Cassandra is not configured, the
-    latency is null.
+    The first plan must include every view that the other plans use. The latency is null if
+    Cassandra is not configured.
     """
     if settings.store != "cassandra":
         return {"cassandra_p95_ms": None, "cassandra": _NO_CASSANDRA}
@@ -94,7 +94,7 @@ def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[fl
 
 
 def _cassandra_cpu_s(settings: OnlineSettings) -> float | None:
-    """The CPU seconds of the process on this machine that listens on Cassandra's port, if any."""
+    """Returns the local Cassandra process's CPU seconds, or None if it is not found."""
     for process in psutil.process_iter():
         try:
             sockets: Sequence[Any] = process.net_connections("tcp")
@@ -169,8 +169,8 @@ def _costs(name: str, work: Callable[[], None], count: int, server_s: ServerTime
     client, server = time.process_time(), server_s()
     work()
     client, after = time.process_time() - client, server_s()
-    spent = None if server is None or after is None else after - server
+    elapsed = None if server is None or after is None else after - server
     return {
         f"{name}_client_cpu_us": round(1e6 * client / count, 1),
-        f"{name}_server_cpu_us": None if spent is None else round(1e6 * spent / count, 1),
+        f"{name}_server_cpu_us": None if elapsed is None else round(1e6 * elapsed / count, 1),
     }

@@ -1,8 +1,8 @@
-"""Benchmarks reads of online features from the replica's cache, LMDB, servers and over HTTP.
+"""Benchmarks online feature reads from the replica cache, LMDB and servers, and over HTTP.
 
-A request reads all stored features of one flight, or fifty of a card. ``lmdb`` reads every cell
-again, with the pages in memory. Cassandra is measured if the settings select it
-(TONDO_ONLINE_STORE=cassandra), in a temporary keyspace.
+Each request reads all stored features for one flight, or 50 features for one card. The ``lmdb``
+results bypass the replica cache but use a warm page cache. If TONDO_ONLINE_STORE=cassandra,
+Cassandra is also measured, in a temporary keyspace.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ Rows = Sequence[dict[str, Any]]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs all parts; ``size`` is the number of events per view. Raises BadInput below 1,000."""
+    """Runs the benchmark with ``size`` events per view. Raises BadInput for fewer than 1,000."""
     events = resolve_size(size, EVENTS, 1_000)
     flights, fifty, requests = flights_plan(), fifty_plan(), min(REQUESTS, events)
     with tempfile.TemporaryDirectory() as folder:
@@ -60,7 +60,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         l1 = _latencies(flights, store, rows, requests, _TTL_US)
         cold = _latencies(flights, store, rows, requests, 0)
         bare = _bare_gets(Path(folder) / "bare", store, flights, rows, requests)
-        many = _latencies(fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH)
+        batched = _latencies(fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH)
         http, http_ratio = _measure_http(Path(folder), fifty, 3.0 if size is None else 0.3)
     gc.unfreeze()
     plans, online = {"5_views": flights, "1_view": flights_plan(1)}, platform.settings.online
@@ -78,9 +78,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "lmdb_p99_us": cold.at(99),
             "lmdb_cpu_us": cold.cpu_us,
             "bare_lmdb_p50_us": bare.at(50),
-            "batch100_p50_ms": round(many.at(50) / 1_000, 2),
-            "batch100_p99_ms": round(many.at(99) / 1_000, 2),
-            "batch100_cpu_ms": round(many.cpu_us / 1_000, 2),
+            "batch100_p50_ms": round(batched.at(50) / 1_000, 2),
+            "batch100_p99_ms": round(batched.at(99) / 1_000, 2),
+            "batch100_cpu_ms": round(batched.cpu_us / 1_000, 2),
             **measure_cassandra(online, plans, events),
             **measure_cache(online, plans, events),
             **http,
@@ -95,7 +95,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 @dataclass(frozen=True, slots=True)
 class Latencies:
-    """The duration of each request (µs), and the mean CPU time of one."""
+    """Per-request latencies and the mean CPU time per request, in microseconds."""
 
     each: npt.NDArray[np.float64]
     cpu_us: float
@@ -106,11 +106,11 @@ class Latencies:
 
 
 def _latencies(
-    plan: ServicePlan, store: LmdbStore, rows: Rows, requests: int, life_us: int, batch: int = 1
+    plan: ServicePlan, store: LmdbStore, rows: Rows, requests: int, ttl_us: int, batch: int = 1
 ) -> Latencies:
     """Measures sequential requests for ``batch`` rows each."""
     clock = SystemClock()
-    reader = FeatureReader(plan, store, cache_us=life_us, clock=clock)
+    reader = FeatureReader(plan, store, cache_us=ttl_us, clock=clock)
     batches = [list(rows[start : start + batch]) for start in range(0, len(rows), batch)]
     return _time_reads(lambda rows: reader.read(rows, [clock.now()] * batch), batches, requests)
 
@@ -118,7 +118,7 @@ def _latencies(
 def _bare_gets(
     folder: Path, store: LmdbStore, plan: ServicePlan, rows: Rows, requests: int
 ) -> Latencies:
-    """The baseline: reads the cells of each request by key from one LMDB file."""
+    """Times the baseline, which fetches the same cells directly from one LMDB file."""
     keys, cells, now = [], dict[bytes, bytes](), SystemClock().now()
     for row in rows:
         entities = [
@@ -133,7 +133,7 @@ def _bare_gets(
                     cells[keys[-1][-1]] = cell
     with Checkpoint(folder) as bare:
         bare.save(1, {"cells": cells.items()})
-        return _time_reads(lambda some: bare.get("cells", some), keys, requests)
+        return _time_reads(lambda cell_keys: bare.get("cells", cell_keys), keys, requests)
 
 
 def _time_reads(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) -> Latencies:

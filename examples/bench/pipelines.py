@@ -65,7 +65,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 )
                 for name in models
             }
-        theirs = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
+        fastapi = _measure_fastapi(client, folder / "pipeline.joblib", pipeline, rows)
         python = platform.settings.bench.mlserver_python
         mlserver = _mlserver(client, python, folder / "mlserver") if python else None
     p50_ms = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
@@ -76,7 +76,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         baseline="the same pipeline in FastAPI with joblib, and the same class in MLServer",
         values={
             "pipeline_requests_per_s": throughput["pipeline"],
-            "fastapi_requests_per_s": theirs[MAX_CONNECTIONS]["requests_per_s"],
+            "fastapi_requests_per_s": fastapi[MAX_CONNECTIONS]["requests_per_s"],
             "class_requests_per_s": throughput["nothing"],
             "mlserver_requests_per_s": mlserver,
             "pipeline_p50_ms": round(p50_ms["pipeline"], 3),
@@ -86,7 +86,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         },
         ratios={
             "pipeline_vs_fastapi": throughput["pipeline"]
-            / theirs[MAX_CONNECTIONS]["requests_per_s"],
+            / fastapi[MAX_CONNECTIONS]["requests_per_s"],
             "class_vs_mlserver": throughput["nothing"] / mlserver if mlserver else None,
         },
         packages=("scikit-learn", "onnxruntime", "fastapi"),
@@ -115,18 +115,18 @@ def _dataset(file: Path, rows: int) -> Dataset:
     """Generates a dataset whose label depends on a numeric and a categorical column."""
     random, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
     numbers = random.normal(size=(rows, len(_NUMBERS)))
-    places = random.integers(0, len(_PLACES), rows)
-    chance = 1 / (1 + np.exp(-numbers[:, 0] - places + 1.5))
+    regions = random.integers(0, len(_PLACES), rows)
+    probability = 1 / (1 + np.exp(-numbers[:, 0] - regions + 1.5))
     columns: dict[str, Any] = {
         "at": pa.array(minutes).cast(pa.timestamp("us", tz="UTC")),
-        "__label": (random.random(rows) < chance).astype(np.float64),
+        "__label": (random.random(rows) < probability).astype(np.float64),
         **{f"asked__{name}": numbers[:, index] for index, name in enumerate(_NUMBERS)},
-        "asked__place": np.array(_PLACES)[places],
+        "asked__place": np.array(_PLACES)[regions],
     }
     pq.write_table(pa.table(columns), file)
-    ends = [int(minutes[-1] * fraction) for fraction in (0.0, 0.6, 0.8, 1.0)]
+    boundaries = [int(minutes[-1] * fraction) for fraction in (0.0, 0.6, 0.8, 1.0)]
     return make_dataset(
-        _model(ends), TrainingFrame(_plan(), (file,), {"id": "bench", "snapshots": {}})
+        _model(boundaries), TrainingFrame(_plan(), (file,), {"id": "bench", "snapshots": {}})
     )
 
 
@@ -144,8 +144,8 @@ def _pipeline() -> Any:
 
 
 def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) -> None:
-    """Writes an installation whose replicas serve the models under their names."""
-    served = []
+    """Creates a home directory whose serving state includes the given models."""
+    desired_models = []
     for number, (name, fitted) in enumerate(models.items(), 1):
         frame, path = TrainingFrame(dataset.plan, (), {}), folder / name
         path.mkdir(parents=True)
@@ -153,15 +153,15 @@ def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) 
             _model(range(4)), frame, name, path, LocalTrainer(), SystemClock(), silent
         )
         package = steps.assemble(context, dataset, fitted)
-        served.append(DesiredModel(name, number, str(package.path), package.digest))
-    save_state(Home(folder).serving_state, DesiredState(tuple(served), (), 1))
+        desired_models.append(DesiredModel(name, number, str(package.path), package.digest))
+    save_state(Home(folder).serving_state, DesiredState(tuple(desired_models), (), 1))
 
 
 def _requests(dataset: Dataset) -> list[dict[str, Any]]:
-    """The request fields of the test rows."""
+    """Returns request payloads for the first 500 test rows."""
     table = dataset.test.table.select([f"asked__{name}" for name in (*_NUMBERS, "place")])
-    named = table.rename_columns([name.removeprefix("asked__") for name in table.column_names])
-    rows: list[dict[str, Any]] = named.slice(0, 500).to_pylist()
+    fields = table.rename_columns([name.removeprefix("asked__") for name in table.column_names])
+    rows: list[dict[str, Any]] = fields.slice(0, 500).to_pylist()
     return rows
 
 

@@ -33,7 +33,7 @@ from tondo.features.offline.join import join_local
 EVENTS = 10_000_000
 """The event count. Spines have a fifth as many rows (latest values) or a tenth (windows)."""
 _FEW, _MANY = 10, 100
-"""Events per key. Feast joins every row with all earlier events of its key, so it gets few."""
+"""Events per key. Feast gets the lower count because it joins each row to all earlier events."""
 _TOLERANCE = 1e-12
 _TIES = 1e-4
 """The fraction of rows whose latest values may differ: SQL does not order simultaneous events."""
@@ -45,7 +45,7 @@ _SQL_FUNCTIONS = {
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs all parts; ``size`` is the number of random events.
+    """Runs the join benchmarks with ``size`` random events.
 
     The Feast ratios are null unless ``bench.feast_python`` is set. Raises BadInput
     below 1,000 events, Unavailable if an engine fails.
@@ -91,9 +91,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _latest(folder: Path, events: int, share: int, feast_python: str) -> dict[str, Json]:
-    """Joins the latest values of five columns, with few events per key."""
-    data = write_input(folder, events, events // share, keys=events // _FEW)
+def _latest(folder: Path, events: int, events_per_row: int, feast_python: str) -> dict[str, Json]:
+    """Benchmarks a latest-value join on five columns, with few events per key."""
+    data = write_input(folder, events, events // events_per_row, keys=events // _FEW)
     results = _compare_with_duckdb(data, "latest", allowed=_TIES)
     if feast_python:
         command = [feast_python, str(_FEAST), str(folder), str(folder / "feast.parquet")]
@@ -116,7 +116,7 @@ def _compare_with_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> di
 
 
 def _join(data: JoinInput, task: str, out: Path) -> Json:
-    """Our join, as ``tondo features join`` runs it without a cluster."""
+    """Runs Tondo's join locally, like ``tondo features join`` without a cluster."""
     plan = plan_of(task)
     return _cost(lambda: join_local(plan, data.lake, data.spine, out, time_column="t"))
 
@@ -138,7 +138,7 @@ def _cost(join: Callable[[], object]) -> Json:
 
 
 def _latest_sql(data: JoinInput) -> str:
-    """The last event before each row, by an ASOF join."""
+    """Returns an ASOF join that selects the latest event before each spine row."""
     columns = ", ".join(f"e.{name} as events__{name}" for name in COLUMNS)
     return f"""
         select s.*, {columns}
@@ -147,7 +147,7 @@ def _latest_sql(data: JoinInput) -> str:
 
 
 def _windowed_sql(data: JoinInput) -> str:
-    """RANGE frames over spine and events in one table, filtered to the rows of the spine."""
+    """Returns SQL that computes RANGE windows over the union of the spine and the events."""
     frame = "range between interval {0} hour preceding and interval 1 microsecond preceding"
     windows = ", ".join(
         f"w{width} as (partition by k order by t {frame.format(width)})" for width in WINDOWS_H
@@ -165,19 +165,21 @@ def _windowed_sql(data: JoinInput) -> str:
         where n is not null"""
 
 
-def _seconds(part: str, results: dict[str, Json]) -> Json:
-    return {f"{part}{engine}_seconds": round(of["seconds"], 3) for engine, of in results.items()}
+def _seconds(prefix: str, results: dict[str, Json]) -> Json:
+    return {
+        f"{prefix}{engine}_seconds": round(stats["seconds"], 3) for engine, stats in results.items()
+    }
 
 
 def _ratio(results: dict[str, Json], engine: str) -> float | None:
     return results["tondo"]["seconds"] / results[engine]["seconds"] if engine in results else None
 
 
-def compare(name: str, ours: Any, theirs: Any, allowed: float = 0.0) -> None:
+def compare(name: str, actual: Any, expected: Any, allowed: float = 0.0) -> None:
     """Asserts that values are equal to 12 digits, except for an allowed fraction of rows."""
-    left, right = (column.cast(pa.float64()).to_numpy() for column in (ours, theirs))
+    left, right = (column.cast(pa.float64()).to_numpy() for column in (actual, expected))
     scale = np.maximum(np.abs(right), 1.0)
-    same = (np.abs(left - right) <= _TOLERANCE * scale) | (np.isnan(left) & np.isnan(right))
-    wrong = int((~same).sum())
-    if wrong > allowed * len(left):
-        raise AssertionError(f"{name}: {wrong} of {len(left)} values differ from DuckDB's")
+    matches = (np.abs(left - right) <= _TOLERANCE * scale) | (np.isnan(left) & np.isnan(right))
+    mismatches = int((~matches).sum())
+    if mismatches > allowed * len(left):
+        raise AssertionError(f"{name}: {mismatches} of {len(left)} values differ from DuckDB's")

@@ -1,9 +1,9 @@
 """Profiles predictions, both in a running replica and in the request handler alone.
 
-py-spy samples the stacks of the replicas' running threads under load. A sample counts for the
-innermost function that belongs to a part. The CPU time that the kernel has charged is divided
-accordingly. The steps of the handler run in this process on the deployed model, with sequential
-requests. The rest of a request's time is spent in HAProxy, uvicorn, Serve and the kernel.
+py-spy samples the replicas' active threads under load. Each sample is attributed to the innermost
+frame that belongs to a known component, and CPU time is split proportionally. The handler's steps
+are timed separately in this process, using sequential requests to the deployed model. The remaining
+request time is spent in HAProxy, uvicorn, Ray Serve and the kernel.
 """
 
 from __future__ import annotations
@@ -57,35 +57,35 @@ _REST = "event loop, network, Ray"
 
 
 def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
-    """The CPU microseconds of a prediction by part, at half of the maximum load."""
+    """Returns CPU time per prediction (µs) by component, measured at half of peak load."""
     rate = saturate(client, target, 6_000, MAX_CONNECTIONS)["requests_per_s"] / 2
-    # The load lasts longer than the profile, which takes a moment to begin.
+    # Run the load longer than the profile to allow for py-spy's startup time.
     load = OpenLoop(rate, round(1.3 * rate * _SECONDS))
     replicas = groups["replicas"]
     with tempfile.TemporaryDirectory(prefix="tondo-profile-") as folder:
         files = {process.pid: Path(folder, str(process.pid)) for process in replicas}
         profilers = [_start_profiler(pid, file) for pid, file in files.items()]
-        spent = cost(lambda: open_loop(client, target, load), groups)
+        usage = cost(lambda: open_loop(client, target, load), groups)
         for profiler in profilers:
             profiler.wait()
-        texts = [file.read_text() for file in files.values() if file.exists()]
-    requests = spent.measured["requests"]
-    total, proxy = spent.us_per_request("replicas"), spent.us_per_request("haproxy")
+        profiles = [file.read_text() for file in files.values() if file.exists()]
+    requests = usage.measured["requests"]
+    total, proxy = usage.us_per_request("replicas"), usage.us_per_request("haproxy")
     return {
         "requests": requests,
-        "errors": spent.measured["errors"],
+        "errors": usage.measured["errors"],
         "requests_per_s": round(rate, 1),
         "cpu_us_per_prediction": round(total + proxy, 1),
         "haproxy_cpu_us": proxy,
         "replicas_cpu_us": total,
-        "by_part": by_part("".join(texts).splitlines(), total),
+        "by_part": by_part("".join(profiles).splitlines(), total),
     }
 
 
 def by_part(stacks: Iterable[str], total: float) -> dict[str, float]:
-    """Divides the total by the samples of each part; the largest part comes first.
+    """Splits ``total`` across components in proportion to their samples, largest first.
 
-    Each stack is a line of frames from the outermost on, followed by the number of samples.
+    ``stacks`` uses the folded format: frames from outermost to innermost, then a sample count.
     """
     counts = Counter[str]()
     for line in stacks:
@@ -111,14 +111,14 @@ def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
         raise Unavailable("profiling requires py-spy", "pip install py-spy")
     command = [program, "record", "--pid", str(pid), "--output", str(file), "--format", "raw"]
     command += ["--duration", str(_SECONDS), "--rate", str(_RATE), "--nolineno"]
-    # Threads that are stopped for a sample would all count as running.
+    # If py-spy paused threads to sample them, they would all appear active.
     command.append("--nonblocking")
     return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
 def steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
     """Returns the microseconds per request for each step; ``handler`` is the total."""
-    return asyncio.run(_steps(app, model, target))  # the handler looks at the event loop
+    return asyncio.run(_steps(app, model, target))  # the handler requires an event loop
 
 
 async def _steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
@@ -146,9 +146,10 @@ async def _steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict
 
 
 async def _mean(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
-    """The mean time per input (µs), with the best of several rounds for each.
+    """Returns the mean time per input (µs), using each input's fastest round.
 
-    After a long answer, the handler would wait for the event loop, so that is done beforehand.
+    Yields to the event loop before each call, so that the handler does not have to yield while it
+    is being timed.
     """
     best = [1 << 63] * len(inputs)
     for _ in range(_ROUNDS):

@@ -28,15 +28,15 @@ def run_server(command: Sequence[str], url: str, **variables: str) -> Iterator[p
 
     The server inherits this process's environment, except for Ray and Tondo variables.
     """
-    clean = {k: v for k, v in os.environ.items() if not k.startswith(("RAY_", "TONDO_"))}
+    base_env = {k: v for k, v in os.environ.items() if not k.startswith(("RAY_", "TONDO_"))}
     process = subprocess.Popen(
-        command, env=clean | variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        command, env=base_env | variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
         deadline = time.monotonic() + _START_S
         while not _is_ready(url):
             if time.monotonic() > deadline or process.poll() is not None:
-                hint = f"Run its command to see why: {' '.join(command)}"
+                hint = f"To see the error, run: {' '.join(command)}"
                 raise Unavailable("a benchmark server did not start", hint)
             time.sleep(0.1)
         yield psutil.Process(process.pid)

@@ -1,4 +1,4 @@
-"""All benchmarks by name, with their baselines."""
+"""Looks up and runs benchmarks by name."""
 
 from __future__ import annotations
 

@@ -21,9 +21,9 @@ from tondo.examples.bench.synthetic_replicas import replica, write_installation
 _OVERLOAD_FACTOR = 10
 _BATCHES = 5
 _ROUNDS = 5
-"""A single stall of the machine can double the p99 of one round."""
+"""The number of rounds. Several are needed because one stall can double a round's p99."""
 _MAX_FLOOD_S = 600.0
-"""Long enough for a flood to last until it is stopped."""
+"""The maximum flood duration. The benchmark normally stops the flood much earlier."""
 _COUNTS = (1, 2, 4)
 _UTILIZATION = 0.15
 """Load as a fraction of capacity, so four replicas and their clients fit on two cores."""
@@ -31,7 +31,7 @@ _UTILIZATION = 0.15
 
 @dataclass(frozen=True, slots=True)
 class Tiers:
-    """The target of each tier: single rows for tier 1, batches for tier 4."""
+    """Load test targets: single rows for tier 1 and batches for tier 4."""
 
     first: Target
     fourth: Target
@@ -56,20 +56,20 @@ def two_tiers(folder: Path, rows: int) -> Iterator[Tiers]:
 def flood(client: Path, tiers: Tiers, requests: int) -> Json:
     """Measures tier 1 p99 latency with and without a flood of tier 4 batches.
 
-    Tier 1 gets single rows at random times, at half its capacity, in turn alone and while tier 4
-    gets ten times the batches that it can handle.
+    Tier 1 receives single-row requests at half its capacity. In alternate runs, tier 4 also
+    receives batches at ten times its capacity.
     """
-    batches = saturate(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
+    batch_capacity = saturate(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
     capacity = saturate(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
-    load, rate = OpenLoop(capacity / 2, requests), _OVERLOAD_FACTOR * batches
+    load, rate = OpenLoop(capacity / 2, requests), _OVERLOAD_FACTOR * batch_capacity
     alone, under_flood, completed = [], [], 0
     for _ in range(_ROUNDS):
         alone.append(open_loop(client, tiers.first, load))
         with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _MAX_FLOOD_S))) as stop:
             under_flood.append(open_loop(client, tiers.first, load))
-            flooded = stop()
-        completed += flooded["requests"] - flooded["errors"]
-        saturate(client, tiers.fourth, 1, 1)  # the flood is over once another batch is answered
+            flood_stats = stop()
+        completed += flood_stats["requests"] - flood_stats["errors"]
+        saturate(client, tiers.fourth, 1, 1)  # wait for the backlog to drain
     return {
         "tier1_requests": requests * _ROUNDS,
         "tier1_errors": sum(each["errors"] for each in (*alone, *under_flood)),
@@ -77,7 +77,7 @@ def flood(client: Path, tiers: Tiers, requests: int) -> Json:
         "tier1_p99_alone_ms": _p99_ms(alone),
         "tier1_p99_under_flood_ms": _p99_ms(under_flood),
         "flood_batches_per_s": round(rate, 1),
-        "flood_batches_possible_per_s": batches,
+        "flood_batches_possible_per_s": batch_capacity,
         "flood_batches_answered": completed,
     }
 
@@ -101,13 +101,13 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
             targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
             warm = [saturate(client, each, requests // 4, 8) for each in targets]
             load = load or OpenLoop(_UTILIZATION * warm[0]["requests_per_s"], requests)
-            spent = cost(partial(_load_all, client, targets, load), {"replicas": group})
-        values[f"cpu_us_with_{count}_replicas"] = spent.us_per_request("replicas")
+            usage = cost(partial(_load_all, client, targets, load), {"replicas": group})
+        values[f"cpu_us_with_{count}_replicas"] = usage.us_per_request("replicas")
     return values
 
 
 def _load_all(client: Path, targets: Sequence[Target], load: OpenLoop) -> Json:
-    """Puts the same load on all targets at once; returns the total requests and errors."""
+    """Load-tests all targets concurrently and returns the total request and error counts."""
     with ThreadPoolExecutor(len(targets)) as threads:
         results = list(threads.map(lambda target: open_loop(client, target, load), targets))
     return {key: sum(each[key] for each in results) for key in ("requests", "errors")}

@@ -86,9 +86,9 @@ def measure(
     memory: Callable[[], int] = resident_bytes,
     interval_s: float = 0.02,
 ) -> tuple[Result, ResourceUsage]:
-    """Runs the work once; returns its result with the time and memory.
+    """Calls ``work`` once and returns its result and resource usage.
 
-    A thread calls ``memory`` regularly to find its peak.
+    A background thread polls ``memory`` every ``interval_s`` seconds to track the peak.
     """
     before = peak = memory()
     stop = threading.Event()

@@ -1,7 +1,7 @@
-"""Measures large requests of 256 rows: the rows per CPU second of the server, by format.
+"""Measures rows per server CPU second for 256-row requests in each wire format.
 
-Tensors and tables contain the features, as for the bare baseline. The native formats contain
-entities, whose features the server looks up.
+``/infer`` requests supply the feature values, like the baseline. ``/predict`` requests supply
+entity keys, and the server looks up the features.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ _ARROW = "application/vnd.apache.arrow.stream"
 def measure_formats(
     client: Path, targets: Mapping[str, Target], group: Group, requests: int = 300
 ) -> Json:
-    """``rows_per_s_…`` for each format, and the number of failed requests."""
+    """Returns rows per CPU second for each format, plus the number of failed requests."""
     values: Json = {"rows_errors": 0}
     for name, target in targets.items():
-        spent = cost(partial(saturate, client, target, requests, 1), {"server": group})
-        errors = spent.measured["errors"]
-        rows = ROWS * (spent.measured["requests"] - errors)
-        values[f"rows_per_s_{name}"] = round(rows / max(spent.cpu_s["server"], _TICK_S))
+        usage = cost(partial(saturate, client, target, requests, 1), {"server": group})
+        errors = usage.measured["errors"]
+        rows = ROWS * (usage.measured["requests"] - errors)
+        values[f"rows_per_s_{name}"] = round(rows / max(usage.cpu_s["server"], _TICK_S))
         values["rows_errors"] += errors
     return values
 

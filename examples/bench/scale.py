@@ -50,7 +50,7 @@ _VERSIONS, _READS, _ROUNDS = 2_000, 1_000, 3
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Joins and materializes ``size`` events and a tenth of them, and lands a few rows often.
+    """Times joins and materialization at ``size`` and ``size / 10`` events, plus small commits.
 
     Raises BadInput below 10,000 events, Unavailable if a process fails.
     """
@@ -58,11 +58,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
     counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
     servers: Json = {}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        many, few = (_input(Path(folder, str(count)), count) for count in (events, events // 10))
-        by_workers = {count: in_new_process(_measure_on_ray, many, count) for count in counts}
-        tenth = in_new_process(_measure_on_ray, few, counts[-1])
+        large, small = (_input(Path(folder, str(count)), count) for count in (events, events // 10))
+        by_workers = {count: in_new_process(_measure_on_ray, large, count) for count in counts}
+        tenth = in_new_process(_measure_on_ray, small, counts[-1])
         if settings.storage.url:
-            servers |= _time_storage_join(settings.storage.url, few)
+            servers |= _time_storage_join(settings.storage.url, small)
         if settings.state.url:
             servers |= _registry_on_server(settings.state)
         landings = _landings(
@@ -78,8 +78,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         ratios["join_from_storage"] = servers["join_seconds_storage"] / servers["join_seconds_disk"]
     for work in ("join", "materialize"):
         ratios[f"{work}_speedup"] = serial[f"{work}_seconds"] / parallel[f"{work}_seconds"]
-        for figure in (f"{work}_seconds", f"{work}_memory_bytes"):
-            ratios[f"{figure}_vs_tenth"] = parallel[figure] / tenth[figure]
+        for metric in (f"{work}_seconds", f"{work}_memory_bytes"):
+            ratios[f"{metric}_vs_tenth"] = parallel[metric] / tenth[metric]
     return report(
         "scale",
         seed=SEED,
@@ -170,12 +170,12 @@ def _landings(folder: Path, snapshots: int) -> Json:
 def _time_storage_join(url: str, data: JoinInput) -> Json:
     """Times a join from local disk and from a temporary copy in object storage."""
     name, plan = f"bench-{uuid.uuid4().hex[:12]}", plan_of("latest")
-    stored = IcebergLake(LakeLocation(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
+    remote_lake = IcebergLake(LakeLocation(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
     times: dict[str, list[float]] = {"disk": [], "storage": []}
     try:
-        ingest(stored, SOURCE, [data.events])
+        ingest(remote_lake, SOURCE, [data.events])
         for _ in range(_ROUNDS):
-            for kind, lake in (("disk", data.lake), ("storage", stored)):
+            for kind, lake in (("disk", data.lake), ("storage", remote_lake)):
                 out = data.folder / "joined.parquet"
                 join = partial(join_local, plan, lake, data.spine, out, time_column="t")
                 times[kind].append(_seconds(join))

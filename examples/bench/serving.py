@@ -1,8 +1,8 @@
-"""Compares predictions of the deployed flights model with baselines that look up no features.
+"""Benchmarks the deployed flights model against baselines that do no feature lookups.
 
-All servers run one after another with the same C client: in a closed loop on 1 and 8 keep-alive
-connections, then at half of their maximum load. The baselines are bare uvicorn with ONNX Runtime
-(the upper bound), stock Ray Serve with XGBoost, and MLServer if there is one.
+Each server is tested with the same load generator: first closed-loop on 1 and 8 keep-alive
+connections, then open-loop at half of its peak throughput. The baselines are bare uvicorn with ONNX
+Runtime (the upper bound), default Ray Serve with XGBoost, and MLServer if configured.
 """
 
 from __future__ import annotations
@@ -49,17 +49,17 @@ from tondo.training.package import Package, input_names, load_package
 from tondo.training.package.runtimes import FILES
 
 REQUESTS = 270_336
-"""Enough for a stable p99."""
+"""The default request count, which is large enough for a stable p99."""
 _SECONDS = 3.0
 _BATCH = 10_000
 _MODELS = 2_500
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Measures the deployed model. Raises Unavailable or NotFound if there is none.
+    """Benchmarks the deployed model. Raises Unavailable or NotFound if no model is deployed.
 
-    ``size`` is the number of requests in the open loop; the other long parts shrink with it. Raises
-    BadInput if it is too small.
+    ``size`` is the number of open-loop requests, and also scales down the other long phases. Raises
+    BadInput if it is less than 1,000.
     """
     requests = resolve_size(size, REQUESTS, 1_000, "requests")
     scale = min(1.0, requests / REQUESTS)
@@ -83,7 +83,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         with two_tiers(folder / "tiers", _BATCH) as tiers:
             values |= flood(client, tiers, p99_requests)
         values |= measure_replica_scaling(client, folder / "counts", p99_requests)
-    many = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
+    multi_model = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
     our_runs = loops["ours"].values()
     return report(
         "serving",
@@ -98,9 +98,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **values,
             "requests": sum(each["requests"] for each in our_runs) + values["open_loop_requests"],
             "errors": sum(each["errors"] for each in our_runs) + values["open_loop_errors"],
-            "many_models": many["models"],
-            "many_models_p95_ms": many["p95_ms"],
-            "cold_load_p99_ms": many["cold_p99_ms"],
+            "many_models": multi_model["models"],
+            "many_models_p95_ms": multi_model["p95_ms"],
+            "cold_load_p99_ms": multi_model["cold_p99_ms"],
             "steps_us": _steps(platform, ours),
         },
         ratios={
@@ -132,7 +132,7 @@ class _Baseline:
 
 
 def _baselines(package: Package, folder: Path, mlserver_python: str) -> dict[str, _Baseline]:
-    """All baselines, which receive one row of features with each request."""
+    """Configures the baseline servers. Each request supplies one row of features."""
     from tondo.training.package.runtimes.conversion import convert_to_onnx
 
     matrix: Any = package.prepare_table(package.samples().slice(0, 1))
@@ -156,7 +156,7 @@ def _baseline(module: str, model: Path, row: Sequence[float]) -> _Baseline:
 
 
 def _mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:
-    """MLServer with one model, in an environment of its own."""
+    """Configures MLServer to serve one model from a separate Python environment."""
     ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
     implementation = "mlserver_xgboost.XGBoostModel"
     parameters = {"uri": str(model)}
@@ -181,13 +181,13 @@ def _mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _
 def _measure_baseline(
     client: Path, name: str, target: Target, process: psutil.Process, loops: Mapping[int, Json]
 ) -> Json:
-    """The CPU time and the tail latencies of a baseline under load."""
+    """Measures a baseline server's CPU time and tail latency under load."""
     requests = round(loops[MAX_CONNECTIONS]["requests_per_s"] * _SECONDS)
     load = measure_sustained_load(
         client, target, {"server": process_tree(process)}, requests, part=1
     )
-    figures = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
-    values = {f"{name}_{figure}": load[figure] for figure in figures}
+    metrics = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
+    values = {f"{name}_{metric}": load[metric] for metric in metrics}
     if name == "bare":
         (body,) = target.bodies
         rows = orjson.dumps({"features": repeat_rows([orjson.loads(body)["features"]])})
@@ -199,31 +199,32 @@ def _measure_baseline(
 def measure_sustained_load(
     client: Path, target: Target, groups: Mapping[str, Group], requests: int, part: int = 20
 ) -> Json:
-    """Saturates the target with one in ``part`` requests, then sends all at half that rate.
+    """Measures CPU time at peak throughput and latency at half of that rate.
 
-    ``groups`` holds the server's processes.
+    The peak is measured with ``requests // part`` requests. ``groups`` lists the server's
+    processes.
     """
     full = cost(lambda: saturate(client, target, requests // part, MAX_CONNECTIONS), groups)
     rate = full.measured["requests_per_s"] / 2
-    stolen = _stolen_s()
+    steal_s = _stolen_s()
     half = open_loop(client, target, OpenLoop(rate, requests))
-    stolen = _stolen_s() - stolen
-    used = {name: full.us_per_request(name) for name in groups}
+    steal_s = _stolen_s() - steal_s
+    cpu_us = {name: full.us_per_request(name) for name in groups}
     return {
         "open_loop_requests": half["requests"],
         "open_loop_errors": half["errors"],
         "open_loop_requests_per_s": round(rate, 1),
         **{f"open_loop_{name}_ms": half[f"{name}_us"] / 1_000 for name in ("p50", "p95", "p99")},
-        "open_loop_stolen_cpu_s": round(stolen, 2),
-        "cpu_us_per_prediction": round(sum(used.values()), 1),
-        **{f"{name}_cpu_us_per_prediction": us for name, us in used.items()},
+        "open_loop_stolen_cpu_s": round(steal_s, 2),
+        "cpu_us_per_prediction": round(sum(cpu_us.values()), 1),
+        **{f"{name}_cpu_us_per_prediction": us for name, us in cpu_us.items()},
     }
 
 
 def _stolen_s() -> float:
-    """The CPU time that the host has taken from this virtual machine since its start.
+    """Returns this virtual machine's CPU steal time since boot, in seconds.
 
-    If it is high, tail latencies say little about the service.
+    High steal time makes tail latencies unreliable.
     """
     return float(getattr(psutil.cpu_times(), "steal", 0.0))
 
@@ -245,7 +246,7 @@ def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
 
 
 def _batch_targets(package: Package, ours: Target) -> dict[str, Target]:
-    """A request with many rows in every format."""
+    """Returns a multi-row load test target for each wire format."""
     columns = list(input_names(package.manifest.columns))
     matrix: Any = package.prepare_table(package.samples())
     url = ours.url.replace("/v1/", "/v2/").replace("/predict", "/infer")
@@ -256,7 +257,7 @@ def _batch_targets(package: Package, ours: Target) -> dict[str, Target]:
 
 
 def _steps(platform: Platform, target: Target) -> Json:
-    """Measures the steps of a request in this process, in a replica like those of the platform."""
+    """Times each step of request handling, using an in-process replica."""
     replica = make_replica(platform, NoExporter())  # not started: it writes no log
     state = load_state(replica.state_file)
     if state is None:

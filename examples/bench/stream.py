@@ -1,11 +1,12 @@
-"""Benchmarks a stream worker on one core, with five aggregations over a full day.
+"""Benchmarks a stream worker on one core, with five aggregations over a 24-hour window.
 
-``json`` reads events in JSON from the log into the online store and the checkpoint, block by block
-like the worker. ``topic`` does the same while another process copies the events into the log, from
-messages in JSON or Avro that a consumer of Kafka has already fetched. ``arrow`` does it without log
-and parsing, for events that are columns already. ``freshness`` is the time from an event's due time
-to the flush that makes it readable, at half the target rate. The log is Kafka if the settings
-select it (TONDO_STREAM_LOG=kafka), else the embedded one. All other data is in a temporary folder.
+``json`` processes JSON events from the log into the online store and the checkpoint. ``topic`` adds
+a second process that copies prefetched JSON or Avro Kafka messages into the log. ``arrow`` starts
+from columnar data, skipping the log and parsing. ``freshness`` is the delay from an event's
+scheduled time until it is readable, at half the target rate.
+
+Uses Kafka if TONDO_STREAM_LOG=kafka, and the embedded log otherwise. All other data is stored in a
+temporary folder.
 """
 
 from __future__ import annotations
@@ -63,12 +64,12 @@ OpenLog = Callable[[], Any]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Runs all parts; ``size`` is the number of events. Raises BadInput below 1,000."""
+    """Runs the benchmark with ``size`` events. Raises BadInput for fewer than 1,000."""
     events = resolve_size(size, EVENTS, 1_000)
     payments = Payments(SystemClock(), min(ENTITIES, events // 10))
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as opened:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
-        log_kind, log, open_log = opened.enter_context(_log(platform, root))
+        log_kind, log, open_log = stack.enter_context(_log(platform, root))
         worker = BenchWorker(root / "json", log, payments, pause_s)
         from_json = worker.catch_up(payments.rows(events))
         topics = {
@@ -150,7 +151,7 @@ class BenchWorker:
         return measure(self._read_all)[1]
 
     def follow(self, rows: Rows, format: str, open_log: OpenLog) -> ResourceUsage:
-        """The time until the messages of a topic are online, while another process copies them."""
+        """Measures the time to process topic messages while a subprocess copies them to the log."""
         log: Any = self._log
         end, context = log.end(0) + len(rows), get_context("spawn")
         log.close()  # so that the other process can append
@@ -167,12 +168,12 @@ class BenchWorker:
         result = measure(read)[1]
         copier.join()
         if copier.exitcode:
-            raise Unavailable("the process that copies the topic failed", "See its error above.")
+            raise Unavailable("the topic copier process failed", "See the error above.")
         self._read_all()
         return result
 
     def freshness(self, payments: Payments, events: int) -> list[float]:
-        """The milliseconds until each batch of an open loop is readable."""
+        """Returns the delay (ms) until each batch is readable, under open-loop load."""
         batches = int(events / (RATE * _BATCH_S))
         rows = [payments.rows(int(RATE * _BATCH_S)) for _ in range(batches)]
         appended: list[tuple[int, float]] = []
@@ -185,11 +186,11 @@ class BenchWorker:
                 appended.append((self._log.append(0, batch), due))
 
         threading.Thread(target=produce, daemon=True).start()
-        delays_ms, pace = list[float](), FlushThrottle(self._pause_s / 2)
+        delays_ms, throttle = list[float](), FlushThrottle(self._pause_s / 2)
         while len(delays_ms) < batches:
             before = SystemClock().now() - self._settling_us
             is_behind = self._processor.step(before=before) > 0
-            if not pace.is_due(is_behind):
+            if not throttle.is_due(is_behind):
                 continue
             self._processor.flush()
             now = time.perf_counter()
@@ -200,7 +201,7 @@ class BenchWorker:
         return delays_ms
 
     def sizes(self) -> tuple[int, int]:
-        """The mean bytes per entity in the online store and in the checkpoint."""
+        """Returns the mean bytes per entity in the online store and in the checkpoint."""
         (version,) = self._store.versions(view_id(VIEW))
         states = dict(self._checkpoint.scan(space_of(version)))
         entities = self._store.read([(version.view, key) for key in states], SystemClock().now())
@@ -213,22 +214,22 @@ class BenchWorker:
         gc.set_threshold(*self._thresholds)
 
     def _read_all(self) -> None:
-        is_behind, pace = True, FlushThrottle(self._pause_s / 2)
+        is_behind, throttle = True, FlushThrottle(self._pause_s / 2)
         while is_behind:
             is_behind = self._processor.step() > 0
-            if pace.is_due(is_behind):
+            if throttle.is_due(is_behind):
                 self._processor.flush()
 
 
 def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
-    """Copies the rows as messages, as a worker's TopicCopier does."""
+    """Encodes rows as topic messages and copies them to the log, like TopicCopier."""
     messages, log = Messages(rows, encoders()[format]), open_log()
-    conversion = MessageConverter(TOPIC, decoder(PaymentsRegistry()))
-    conversion(Messages(rows[:1], encoders()[format]).read(1, 0))  # imports what it needs
+    convert = MessageConverter(TOPIC, decoder(PaymentsRegistry()))
+    convert(Messages(rows[:1], encoders()[format]).read(1, 0))  # triggers lazy imports
     log.append(0, rows[:1])  # hides the position of an earlier run
     history = TopicHistory(TOPIC, 0, MemoryLake(), SystemClock())
     gc.set_threshold(GC_THRESHOLD)
-    with closing(TopicFeed(log, 0, messages, conversion, history)) as feed:
+    with closing(TopicFeed(log, 0, messages, convert, history)) as feed:
         feed.settle()  # indexes the existing log, which a copier does only when it starts
         ready.wait()
         while messages.rest:
@@ -236,31 +237,31 @@ def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
 
 
 def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> ResourceUsage:
-    """Processes columns into stored cells and states, block by block."""
+    """Times the processing of Arrow blocks into the online store and the checkpoint."""
     version, algebra = payments.version(), ViewAlgebra(VIEW)
     store = _store(folder / "online", version)
     with Checkpoint(folder / "checkpoint") as checkpoint:
         generation = Generation(GenerationProgress(version, None, version.cut), algebra, checkpoint)
 
         def process(blocks: list[pa.Table], start: int) -> None:
-            pace, last = FlushThrottle(pause_s / 2), start + len(blocks) - 1
+            throttle, last = FlushThrottle(pause_s / 2), start + len(blocks) - 1
             for offset, block in enumerate(blocks, start):
                 generation.add(tile_updates(algebra, block), block)
-                if not pace.is_due(is_behind=offset < last):
+                if not throttle.is_due(is_behind=offset < last):
                     continue
                 cells, changes = generation.settled()
                 store.write_head(version, 0, cells, generation.head(offset))
                 checkpoint.save(offset, changes)
                 generation.saved()
 
-        before = _blocks(payments.history())
-        process(before, 1)
+        history = _blocks(payments.history())
+        process(history, 1)
         blocks = _blocks(payments.rows(events))
-        return measure(lambda: process(blocks, len(before) + 1))[1]
+        return measure(lambda: process(blocks, len(history) + 1))[1]
 
 
 def _blocks(rows: Rows) -> list[pa.Table]:
-    """Rows as columns, in blocks of a worker's size."""
+    """Converts rows to Arrow tables of the stream worker's block size."""
     now = SystemClock().now()
     table = events_table(SOURCE, [row | {"known": now} for row in rows])
     return [table.slice(start, BLOCK) for start in range(0, table.num_rows, BLOCK)]
@@ -291,7 +292,7 @@ def _store(folder: Path, version: Version) -> LmdbStore:
 
 @contextmanager
 def _log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, OpenLog]]:
-    """A temporary log with one partition."""
+    """Opens a temporary single-partition log and yields (description, log, log factory)."""
     settings = platform.settings.stream
     if settings.log != "kafka":
         open_log: OpenLog = partial(EmbeddedLog, root / "log", 1, SystemClock())

@@ -1,4 +1,4 @@
-"""Random events and a spine for joins, as files and in a lake."""
+"""Generates random events and spines for the join benchmarks."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ _AGGREGATIONS = {"count": count_(), "sum": sum_(_X), "mean": mean_(_X), "min": m
 
 @dataclass(frozen=True, slots=True)
 class JoinInput:
-    """A folder with events as a file and as a lake table, and with a spine."""
+    """A join benchmark's input: a spine, plus events as both a Parquet file and a lake table."""
 
     folder: Path
 
     @property
     def events(self) -> Path:
-        """The events as Parquet, unsorted."""
+        """The path of the unsorted Parquet file of events."""
         return self.folder / "events.parquet"
 
     @property
@@ -50,12 +50,12 @@ class JoinInput:
 
     @property
     def lake(self) -> IcebergLake:
-        """The same events in ``lake.events``, bucketed by their key."""
+        """The lake containing the ``lake.events`` table, which is bucketed by key."""
         return IcebergLake(self.folder / "lake")
 
 
 def write_input(folder: Path, events: int, rows: int, keys: int) -> JoinInput:
-    """Writes events over 90 days, and a spine of other times for the same keys."""
+    """Writes 90 days of random events and a spine with random timestamps for the same keys."""
     data = JoinInput(folder)
     folder.mkdir()
     random = np.random.default_rng(SEED)
@@ -77,7 +77,7 @@ def _keys_and_times(random: np.random.Generator, size: int, keys: int) -> dict[s
 
 
 def plan_of(task: str) -> ServicePlan:
-    """The plan of a task: the ``latest`` values, or ``windowed`` ones."""
+    """Returns the service plan for the ``latest`` or ``windowed`` task."""
     if task == "latest":
         features, hop = {name: last(col(name)) for name in COLUMNS}, None
     else:

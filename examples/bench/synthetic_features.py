@@ -35,7 +35,7 @@ _ENTITIES = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 
 
 
 def flights_plan(views: int | None = None) -> ServicePlan:
-    """All stored features that the example's model reads, or those of its first views."""
+    """Returns a plan for the example model's stored features, limited to ``views`` views if set."""
     library = load_library(PROJECT)
     plan = resolve(library, SERVICE)
     stored = {view.role for view in plan.views[:views]}
@@ -55,15 +55,15 @@ def fifty_plan() -> ServicePlan:
 
 
 def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
-    """Publishes a version of every view of a plan; returns the number of cells."""
+    """Publishes random data for every view in a plan and returns the number of cells written."""
     cut, total = now - _HEAD_HOURS * 3_600_000_000, 0
     for view in {part.view.name: part.view for part in plan.views}.values():
         table = random_events(view.source, events, now)
         available = table.column(view.source.available_at)
-        before = np.asarray(available.cast(pa.int64()).to_numpy() < cut)
+        in_tail = np.asarray(available.cast(pa.int64()).to_numpy() < cut)
         version = Version(view_id(view), 1, cut, 1)
-        total += store.write_tail(version, tail_cells(view, table.filter(pa.array(before)), cut))
-        cells = list(head_cells(view, table.filter(pa.array(~before))))
+        total += store.write_tail(version, tail_cells(view, table.filter(pa.array(in_tail)), cut))
+        cells = list(head_cells(view, table.filter(pa.array(~in_tail))))
         store.write_head(version, 0, cells, Head(events, now - 1, now + _HEARTBEAT_LEAD_US))
         store.publish(version)
         total += len(cells)
@@ -71,14 +71,14 @@ def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
 
 
 def request_rows(plan: ServicePlan, rows: int) -> list[dict[str, Any]]:
-    """Request rows, some of them for unknown entities."""
+    """Generates request rows with random keys, including some unknown entities."""
     random = np.random.default_rng(SEED + 1)
     columns = {name: _names(random, name, rows) for name in plan.key_columns}
     return [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
 
 
 def random_events(source: Source, events: int, now: int) -> pa.Table:
-    """Events of the last days, each available five minutes after it happened."""
+    """Generates events over the last eight days, each with a five-minute arrival delay."""
     random = np.random.default_rng(SEED)
     times = np.sort(now - random.integers(300_000_001, _DAYS * 86_400_000_000, events))
     columns: dict[str, pa.Array] = {}
@@ -102,7 +102,7 @@ def _names(random: np.random.Generator, name: str, size: int) -> list[str]:
 
 
 def head_cells(view: FeatureView, events: pa.Table) -> Iterator[Cell]:
-    """The cells of a head that has read these events."""
+    """Yields the head cells that result from streaming ``events``."""
     algebra = ViewAlgebra(view)
     partials = tile_updates(algebra, events)
     states = {key: EntityState(algebra.slots) for key in sorted(partials.touched)}

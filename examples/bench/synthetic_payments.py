@@ -36,7 +36,7 @@ Rows = list[dict[str, Any]]
 
 
 class Payments:
-    """Generates card payments, current ones and those of the previous day."""
+    """Generates random card payments, either current or historical."""
 
     def __init__(self, clock: Clock, entities: int) -> None:
         self.entities = entities
@@ -44,7 +44,7 @@ class Payments:
         self._random = np.random.default_rng(SEED)
 
     def rows(self, events: int, spread_us: int = _LATE_US) -> Rows:
-        """Events of the last ``spread_us`` µs, in the order in which they became known."""
+        """Generates payments with unordered timestamps within the last ``spread_us`` µs."""
         random, now = self._random, self._clock.now()
         cards = random.integers(0, self.entities, events).tolist()
         amounts = np.round(random.gamma(2.0, 20.0, events), 2).tolist()
@@ -55,9 +55,9 @@ class Payments:
         ]
 
     def history(self) -> Rows:
-        """The events of the previous day."""
+        """Generates payments for the last 24 hours."""
         return self.rows(_HISTORY * self.entities, _DAY_US)
 
     def version(self, view: FeatureView = VIEW) -> Version:
-        """A version of a view with an empty tail, from now on."""
+        """Returns an online version of ``view`` whose cut is the current time."""
         return Version(view_id(view), 1, self._clock.now(), 1)

@@ -1,4 +1,4 @@
-"""Replicas of an installation with synthetic features and models, without Ray Serve and HAProxy."""
+"""Runs replicas with synthetic features and models, without Ray Serve or HAProxy."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ def write_installation(folder: Path) -> Sequence[Mapping[str, object]]:
 
 @contextmanager
 def replica(folder: Path, *prefix: str) -> Iterator[str]:
-    """Runs a replica of the installation in a folder, in its own process; yields its address.
+    """Runs a replica in a subprocess with ``folder`` as its home, and yields its URL.
 
-    ``prefix`` is a command such as ``nice`` that runs it.
+    ``prefix`` is an optional wrapper command, such as ``nice``.
     """
     port = free_port()
     command = [*prefix, sys.executable, "-m", "tondo.examples.bench.arms.replica", str(port)]
@@ -65,7 +65,7 @@ def replica(folder: Path, *prefix: str) -> Iterator[str]:
 
 
 def write_model(folder: Path, plan: ServicePlan) -> Package:
-    """Trains a hundred trees of depth six on random features; writes and loads their package."""
+    """Trains 100 trees of depth 6 on random features and returns the saved model package."""
     random = np.random.default_rng(_SEED)
     rows = pa.table(
         {

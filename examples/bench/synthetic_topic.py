@@ -1,4 +1,4 @@
-"""The synthetic payments as messages of a topic, in JSON or in Avro."""
+"""Encodes synthetic payments as JSON or Avro topic messages."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def encoders() -> dict[str, Encode]:
 
 
 class PaymentsRegistry(Registry):
-    """A schema registry without a server, which has only the schema of the payments."""
+    """A stub schema registry that always returns the payments schema."""
 
     def __init__(self) -> None:
         super().__init__("", None, 0)

@@ -1,4 +1,4 @@
-"""Compares XGBoost on Ray Train with plain XGBoost: the time per round, and the overhead.
+"""Compares the per-round time and startup overhead of Ray Train with plain XGBoost.
 
 Both train once, on the same files with the same threads. The time per round is measured between the
 first and the last reported checkpoint. It therefore excludes starting workers and reading files,
@@ -53,8 +53,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         job, runs = _job(folder, rows), folder / "runs"
         ours, plain = _time_fit(RayTrainer(runs), job), _time_plain_fit(job)
         # One worker with both cores, and two with one each.
-        both = _time_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
-        two = _time_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
+        two_cores = _time_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
+        two_workers = _time_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
         values = {
             "overhead_s": round(ours.seconds - plain.seconds, 3),
             "ray_s": round(ours.seconds, 3),
@@ -62,11 +62,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "round_ms": round(1_000 * ours.round_seconds, 3),
             "plain_round_ms": round(1_000 * plain.round_seconds, 3),
             "rounds": job.rounds,
-            "two_workers_s": round(two.seconds, 3),
+            "two_workers_s": round(two_workers.seconds, 3),
         }
         ratios = {
             "round_time_vs_plain_xgboost": ours.round_seconds / plain.round_seconds,
-            "two_workers_vs_one": two.round_seconds / both.round_seconds,
+            "two_workers_vs_one": two_workers.round_seconds / two_cores.round_seconds,
         }
         if not is_missing("torch"):
             speed, plain_speed = compare_network(job)
@@ -93,7 +93,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 def _job(folder: Path, rows: int) -> TrainingJob:
-    """A training job with synthetic data, whose label depends on some of the columns."""
+    """Creates a binary classification training job with synthetic data."""
     random = np.random.default_rng(SEED)
     paths = {}
     for name, size in (("train", rows), ("validate", rows // 5)):
@@ -123,7 +123,7 @@ class _Duration:
 
 
 class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
-    """Records the times at which rounds are finished."""
+    """Records when each boosting round completes."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -136,12 +136,12 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
             self._finished.append((time.perf_counter(), rounds))
 
     def after_iteration(self, model: Any, epoch: int, evals_log: Any) -> bool:
-        """Records a round and lets the training continue."""
+        """Records a completed round. Returns False so that training continues."""
         self.note(epoch + 1)
         return False
 
     def stop(self) -> _Duration:
-        """The total time, and the time per round between the first and the last record."""
+        """Returns the total time and the mean time per recorded round."""
         seconds = time.perf_counter() - self._started
         if len(self._finished) < 2:
             raise Unavailable(
@@ -152,14 +152,14 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
 
 
 def _time_fit(trainer: Trainer, job: TrainingJob) -> _Duration:
-    watch = _Stopwatch()
-    trainer.fit(job, lambda progress: watch.note(progress.done))
-    return watch.stop()
+    stopwatch = _Stopwatch()
+    trainer.fit(job, lambda progress: stopwatch.note(progress.done))
+    return stopwatch.stop()
 
 
 def _time_plain_fit(job: TrainingJob) -> _Duration:
-    watch = _Stopwatch()
+    stopwatch = _Stopwatch()
     fixed = {"nthread": job.threads, "seed": job.seed, "eval_metric": job.metric}
     matrices = read_matrices(job.train, job.validate, job.threads)
-    fit(matrices, {**job.parameters, **fixed}, job.rounds, callbacks=[watch])
-    return watch.stop()
+    fit(matrices, {**job.parameters, **fixed}, job.rounds, callbacks=[stopwatch])
+    return stopwatch.stop()

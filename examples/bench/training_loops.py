@@ -29,23 +29,24 @@ _RANGES = {"max_depth": "2..8", "learning_rate": "0.01..0.3:log", "subsample": "
 
 
 def compare_network(job: TrainingJob) -> tuple[int, int]:
-    """The rows per second of our trainer and of the plain loop, on the same rows.
+    """Returns the rows per second of Tondo's trainer and of a plain PyTorch loop.
 
-    Both score the validation rows after each epoch. They take turns, and the fastest ones count.
+    Both score the validation set after each epoch. Runs alternate, and the fastest run of each is
+    reported.
     """
     from tondo.training.trainers.torch import TorchTrainer
 
     job = replace(job, parameters={}, rounds=_EPOCHS, early_stopping=0, report_every=_EPOCHS)
     rows = _EPOCHS * len(read_split(job.train)[1])
-    _plain_network(replace(job, rounds=1))  # the first steps of a process load half of PyTorch
+    _plain_network(replace(job, rounds=1))  # warm up: PyTorch loads many modules lazily
     ours = plain = 0.0
     for _ in range(_REPEATS):
         started = time.perf_counter()
         TorchTrainer().fit(job, silent)
-        fitted = time.perf_counter()
+        fit_end = time.perf_counter()
         _plain_network(job)
-        ours = max(ours, rows / (fitted - started))
-        plain = max(plain, rows / (time.perf_counter() - fitted))
+        ours = max(ours, rows / (fit_end - started))
+        plain = max(plain, rows / (time.perf_counter() - fit_end))
     return round(ours), round(plain)
 
 
@@ -62,15 +63,15 @@ def _plain_network(job: TrainingJob) -> None:
     rows, labels = torch.from_numpy(matrix), torch.from_numpy(label.astype(np.float32))
     widths = (matrix.shape[1], *settings["hidden"])
     layers = [
-        layer for width, wider in pairwise(widths) for layer in (nn.Linear(width, wider), nn.ReLU())
+        layer for n_in, n_out in pairwise(widths) for layer in (nn.Linear(n_in, n_out), nn.ReLU())
     ]
     network = nn.Sequential(*layers, nn.Linear(widths[-1], 1), nn.Flatten(0))
     optimizer = torch.optim.AdamW(network.parameters(), lr=settings["learning_rate"])
-    loss_of = nn.BCEWithLogitsLoss()
+    loss_fn = nn.BCEWithLogitsLoss()
     for _ in range(job.rounds):
         for batch in torch.randperm(len(rows)).split(settings["batch_size"]):
             optimizer.zero_grad()
-            loss_of(network(rows[batch]), labels[batch]).backward()
+            loss_fn(network(rows[batch]), labels[batch]).backward()
             optimizer.step()
         with torch.inference_mode():
             network(torch.from_numpy(validation))
@@ -82,17 +83,17 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
     All trials run the same number of rounds. Tondo's time includes journaling and the repeated
     trials that estimate noise.
     """
-    import optuna  # noqa: F401 - both need it, and the first would have to load it
+    import optuna  # noqa: F401 - keeps the import time out of both measurements
 
     job = replace(job, rounds=_ROUNDS)
     ports = Ports(LocalTrainer(), SystemClock(), silent)
     started = time.perf_counter()
     search(SearchPlan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
-    searched = time.perf_counter()
+    search_end = time.perf_counter()
     _plain_search(job)
-    plain = time.perf_counter() - searched
+    plain = time.perf_counter() - search_end
     return {
-        "search_s": round(searched - started, 3),
+        "search_s": round(search_end - started, 3),
         "plain_search_s": round(plain, 3),
         "trials": _TRIALS,
     }

@@ -54,7 +54,7 @@ VIEW = FeatureView(
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Joins and materializes ``size`` events. Raises BadInput below 100."""
+    """Joins and materializes ``size`` events. Raises BadInput for fewer than 100."""
     events = resolve_size(size, EVENTS, 100)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
         folder = Path(name)

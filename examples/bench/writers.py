@@ -1,7 +1,8 @@
 """Benchmarks the single-writer processes that limit a platform's total throughput.
 
-``events`` checks and appends what clients send over HTTP. ``predictions`` converts the log of all
-replicas to columns and commits it to the lake. Both run in this process, on temporary data.
+The event writer validates and appends events received over HTTP. The prediction writer converts the
+replicas' logs to columnar format and commits them to the lake. Both run in this process on
+temporary data.
 """
 
 from __future__ import annotations
@@ -40,11 +41,11 @@ class WriteCost:
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
-    """Writes ``size`` events and as many predictions. Raises BadInput below 1,000."""
+    """Writes ``size`` events and ``size`` predictions. Raises BadInput for fewer than 1,000."""
     count = resolve_size(size, COUNT, 1_000)
     with TemporaryDirectory(prefix="tondo-bench-") as folder:
         events = _events(_create_installation(platform, Path(folder) / "home"), count)
-        alone = _events(
+        unbatched = _events(
             _create_installation(platform, Path(folder) / "alone"), count // BATCH_SIZE, 1
         )
         predictions = _predictions(Path(folder), count)
@@ -55,19 +56,19 @@ def run(platform: Platform, size: int | None = None) -> Json:
         values={
             "events": count,
             "event_cpu_us": round(events.cpu_us, 2),
-            "event_alone_cpu_us": round(alone.cpu_us, 1),
+            "event_alone_cpu_us": round(unbatched.cpu_us, 1),
             "event_bytes": round(events.bytes),
             "predictions": count,
             "prediction_cpu_us": round(predictions.cpu_us, 2),
             "prediction_bytes": round(predictions.bytes),
         },
-        ratios={"event_cpu_vs_alone": events.cpu_us / alone.cpu_us},
+        ratios={"event_cpu_vs_alone": events.cpu_us / unbatched.cpu_us},
         packages=("pyarrow", "pyiceberg"),
     )
 
 
 def _create_installation(platform: Platform, home: Path) -> Platform:
-    """A temporary installation with one streamed source and an embedded log."""
+    """Creates an installation with one streaming source and an embedded log."""
     stream = platform.settings.stream.model_copy(update={"log": "embedded"})
     settings = platform.settings.model_copy(update={"home": home, "stream": stream})
     installation = Platform(settings)
@@ -89,16 +90,16 @@ def _events(platform: Platform, count: int, batch_size: int = BATCH_SIZE) -> Wri
 
 def _predictions(folder: Path, count: int) -> WriteCost:
     spool, log = folder / "spool", BufferedLog(SpoolSink(folder / "spool"))
-    many = ManyModels(folder, OVERCOMMIT, log)  # with memory for one of them
-    many.start()
+    replica = ManyModels(folder, OVERCOMMIT, log)  # only one model fits in memory
+    replica.start()
     rows = request_rows(flights_plan(), count)
 
     async def predict() -> None:
         for row in rows:
-            await many.predict("model-0", orjson.dumps({"entities": row}))
+            await replica.predict("model-0", orjson.dumps({"entities": row}))
 
     asyncio.run(predict())
-    many.slots.close()
+    replica.slots.close()
     log.close()
     lake = folder / "lake"
     lake.mkdir()

@@ -1,4 +1,4 @@
-"""The demo: runs the whole platform on the flights of 2013 and writes a report."""
+"""An end-to-end demo that runs the platform on 2013 flight data and writes a report."""
 
 from typing import TYPE_CHECKING
 

@@ -34,7 +34,7 @@ class CacheUsage(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The tiers of each round."""
+        """Report lines showing the hits per cache tier in each round."""
         rounds = (
             f"{when}: {', '.join(f'{tier} {count:,}' for tier, count in tiers.items())}"
             for when, tiers in self.tiers.items()
@@ -43,13 +43,13 @@ class CacheUsage(Result):
 
 
 def shares_caches(stage: DemoContext) -> bool:
-    """Whether the replicas have a cache in common."""
+    """Returns whether a shared cache (Redis or cache actors) is configured."""
     online = stage.platform.settings.online
     return bool(online.cache_redis_url or online.cache_actors)
 
 
 def use_caches(stage: DemoContext, period: Period) -> CacheUsage:
-    """Repeats requests after the replayed period, in the last round with an empty Redis."""
+    """Sends the same requests in several rounds and counts the hits in each cache tier."""
     online, redis = stage.platform.settings.online, stage.platform.shared_cache()
     bodies, end = first_requests(stage, period, _REQUESTS, period.end), period.end
     with open_client(stage.platform) as client:

@@ -1,4 +1,4 @@
-"""``tondo demo``."""
+"""The ``tondo demo`` command."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 
 def demo(
-    days: Annotated[int, typer.Option(min=1, help="How many days of November 2013 to replay.")] = 2,
+    days: Annotated[int, typer.Option(min=1, help="Days of November 2013 data to replay.")] = 2,
     quick: Annotated[
         bool, typer.Option("--quick", help="Stop after the first prediction.")
     ] = False,
     retrain: Annotated[
-        bool, typer.Option(help="Look for drift, retrain the model under load, and restart.")
+        bool, typer.Option(help="Check for drift, retrain the model under load, and restart.")
     ] = True,
     output: OutputOption = Output.table,
 ) -> None:

@@ -32,14 +32,14 @@ class ApplyStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The counts."""
+        """A report line with the total and changed resource counts."""
         changes = f"{self.changed} new or changed" if self.changed else "all applied already"
         return (f"{self.resources} definitions and resources of examples/flights: {changes}",)
 
 
 @dataclass(frozen=True, slots=True)
 class IngestStepResult(Result):
-    """Rows by lake table: the total, and those that this run added."""
+    """The total and newly added row counts for each lake table."""
 
     rows: Mapping[str, int]
     added: Mapping[str, int]
@@ -52,7 +52,7 @@ class IngestStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The rows of every table."""
+        """Report lines with the added, total and rejected row counts."""
         tables = ", ".join(f"{name} {count:,}" for name, count in self.rows.items())
         new = sum(self.added.values())
         added = f"{new:,} rows added" if new else "the files were ingested before"

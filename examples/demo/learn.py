@@ -21,13 +21,13 @@ BASELINES = {
         "departure delay known",
     ),
 }
-"""Services with history, each with its baseline, which only has the request's fields."""
+"""Maps each feature service to its request-only baseline and a label for the report."""
 _GOAL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
 class TrainStepResult(Result):
-    """A registered version; ``auc`` is by service, on the same test months."""
+    """The registered model version. ``auc`` maps each feature service to its test AUC."""
 
     version: int
     digest: str
@@ -46,7 +46,7 @@ class TrainStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """Both pairs of AUC, and the state of the version."""
+        """Report lines with the AUC against each baseline and the version's status."""
         state = "champion" if self.promoted else "registered"
         return (
             *(
@@ -73,7 +73,7 @@ class CompareStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """Both durations and their difference."""
+        """A report line with both training times and the Ray Train overhead."""
         overhead = self.ray_seconds - self.plain_seconds
         goal = "within" if overhead <= _GOAL_S else "beyond"
         return (
@@ -83,9 +83,9 @@ class CompareStepResult(Result):
 
 
 def train_model(stage: DemoContext) -> TrainStepResult:
-    """Trains as a Ray job; the first version that passes its gates becomes champion.
+    """Trains the model as a Ray job. The first version to pass its gates becomes the champion.
 
-    An earlier demo may have prepared the same data, but the comparison needs them in this run.
+    The prepare step always reruns, because the XGBoost comparison reads this run's data files.
     """
     promote = stage.champion() is None
     request = RunRequest(

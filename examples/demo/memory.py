@@ -16,21 +16,21 @@ from tondo.app.installation.cluster import read_cluster
 
 @dataclass(slots=True)
 class Peak:
-    """The peak memory so far, in bytes."""
+    """The highest memory usage observed so far, in bytes."""
 
     bytes: int = 0
 
 
 @contextmanager
 def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[Peak]:
-    """Measures the memory regularly in a thread."""
+    """Samples total memory usage in a background thread and yields the running peak."""
     peak, stop = Peak(), threading.Event()
 
     def watch() -> None:
-        is_over = False
-        while not is_over:
+        is_stopped = False
+        while not is_stopped:
             peak.bytes = max(peak.bytes, total_memory(cluster_file))
-            is_over = stop.wait(interval_s)
+            is_stopped = stop.wait(interval_s)
 
     thread = threading.Thread(target=watch, name="tondo:memory", daemon=True)
     thread.start()
@@ -43,8 +43,8 @@ def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[Peak]:
 
 def total_memory(cluster_file: Path) -> int:
     """Returns the total memory (bytes) of this process, its children and the cluster."""
-    me = psutil.Process()
-    processes = {me, *me.children(recursive=True)}
+    current = psutil.Process()
+    processes = {current, *current.children(recursive=True)}
     try:
         cluster = read_cluster(cluster_file)
     except OSError:
@@ -53,7 +53,7 @@ def total_memory(cluster_file: Path) -> int:
 
 
 def bytes_of(processes: Iterable[psutil.Process]) -> int:
-    """The total memory of processes in bytes; shared memory is divided among its users."""
+    """Returns the processes' total memory in bytes, counting shared pages proportionally."""
     return sum(_bytes(process) for process in processes)
 
 

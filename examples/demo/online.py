@@ -28,7 +28,7 @@ _STEADY_S, _POLL_S = 120.0, 0.25
 
 @dataclass(frozen=True, slots=True)
 class MaterializeStepResult(Result):
-    """The new online versions of the views, as of the start of ``period``; keys by view."""
+    """Each view's new online version and entity count, as of the start of ``period``."""
 
     period: Period
     keys: Mapping[str, int]
@@ -41,7 +41,7 @@ class MaterializeStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The number of entities by view."""
+        """A report line with the entity count for each view."""
         views = ", ".join(f"{view} {count:,}" for view, count in self.keys.items())
         total = sum(self.keys.values())
         return (
@@ -52,7 +52,7 @@ class MaterializeStepResult(Result):
 
 @dataclass(frozen=True, slots=True)
 class ServeStepResult(Result):
-    """The first prediction; ``since_up_s`` counts from the start of ``up``."""
+    """The first prediction. ``since_up_s`` is the time since ``tondo up`` started."""
 
     version: int
     prediction: float | None
@@ -63,12 +63,12 @@ class ServeStepResult(Result):
 
     @property
     def held(self) -> bool:
-        """Whether the request was answered."""
+        """Whether the prediction request succeeded."""
         return not self.problem
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The version, its prediction and the times."""
+        """Report lines with the model version, prediction and timings, or the error."""
         if self.problem:
             return (f"the first prediction failed: {self.problem}",)
         return (
@@ -79,7 +79,7 @@ class ServeStepResult(Result):
 
 
 def materialize(stage: DemoContext) -> MaterializeStepResult:
-    """Materializes every view of the service with the data known before the replay starts."""
+    """Materializes the feature service's views as of the start of the replay period."""
     plan, period = resolve(stage.platform.library(), SERVICE), next_period(stage)
     results = {
         view.view.name: online_jobs.materialize(
@@ -97,18 +97,18 @@ def materialize(stage: DemoContext) -> MaterializeStepResult:
 def serve(stage: DemoContext, up_since: float, period: Period) -> ServeStepResult:
     """Waits until the champion is served, and requests one prediction.
 
-    ``up_since`` is when ``up`` began, on the monotonic clock.
+    ``up_since`` is the ``time.monotonic()`` value when ``tondo up`` started.
     """
     started = time.monotonic()
     response, steady_s = first_prediction(stage, period)
-    ended = time.monotonic()
+    finished_at = time.monotonic()
     return ServeStepResult(
         version=response.version,
         prediction=response.prediction,
         level=response.level,
         problem=response.problem,
         steady_s=steady_s - started,
-        since_up_s=ended - up_since,
+        since_up_s=finished_at - up_since,
     )
 
 
@@ -122,22 +122,22 @@ def first_prediction(stage: DemoContext, period: Period) -> tuple[TimedResponse,
 
 
 def wait_until_served(stage: DemoContext) -> int:
-    """Waits until the deployment is steady with the champion; returns the champion's number."""
+    """Waits for the champion to be fully rolled out and returns its version number."""
     stage.advance("waiting for the deployment", 0, 0)
     champion = stage.champion()
     if champion is None:
-        raise Unavailable(f"{FAMILY} has no champion", "See the report of its training run.")
+        raise Unavailable(f"{FAMILY} has no champion", "Check the training run's report.")
 
     deadline = time.monotonic() + _STEADY_S
     while True:
         with stage.platform.catalog() as catalog:
-            stored = catalog.get("Deployment", DEPLOYMENT)
-        if serves(stored, champion):
+            deployment = catalog.get("Deployment", DEPLOYMENT)
+        if serves(deployment, champion):
             return champion
         if time.monotonic() > deadline:
-            ready = stored.status.condition("Ready")
+            ready = deployment.status.condition("Ready")
             message = f": {ready.message}" if ready and ready.message else ""
-            phase, address = stored.status.phase or "Pending", stored.resource.address
+            phase, address = deployment.status.phase or "Pending", deployment.resource.address
             raise Unavailable(
                 f"{address} is still {phase} after {_STEADY_S:g} s{message}",
                 f"Run: tondo why {address}",
@@ -145,12 +145,12 @@ def wait_until_served(stage: DemoContext) -> int:
         time.sleep(_POLL_S)
 
 
-def serves(stored: StoredResource, version: int) -> bool:
-    """Whether a deployment is steady with that version."""
-    status = stored.status
+def serves(deployment: StoredResource, version: int) -> bool:
+    """Returns whether the deployment is in the Steady phase and serving ``version``."""
+    status = deployment.status
     serving: Mapping[str, Any] = status.detail.get("serving") or {}
     return (
         status.phase == "Steady"
-        and status.observed_generation >= stored.generation
+        and status.observed_generation >= deployment.generation
         and serving.get("version") == version
     )

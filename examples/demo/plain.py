@@ -1,4 +1,4 @@
-"""XGBoost without Tondo and Ray, as a baseline."""
+"""Baseline XGBoost training that uses neither Tondo nor Ray."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def fit(
     early_stopping: int = 0,
     callbacks: Sequence[Any] = (),
 ) -> Any:
-    """Trains on the first matrix; stops if the score on the second one no longer improves."""
+    """Trains a booster on (training, validation) matrices, with optional early stopping."""
     train, validate = matrices
     return xgboost.train(
         {**parameters, "tree_method": "hist"},

@@ -1,6 +1,6 @@
-"""Replays the first days of November: streams events, and requests a prediction per departure.
+"""Replays early November by streaming events and requesting a prediction for each departure.
 
-A request is sent only when the streams have processed every event that was known before it.
+Each request waits until the stream workers have processed all events that arrived before it.
 """
 
 from __future__ import annotations
@@ -43,24 +43,24 @@ from tondo.features.system.progress import ProgressCallback
 
 Logs = Mapping[str, EventLog]
 CatchUp = Callable[[Mapping[str, int], int], None]
-"""Waits until the stream workers have processed these offsets, and all events before a time."""
+"""Waits for the stream workers to reach the given offsets and timestamp."""
 
 _TIMEOUT_S = 120.0
 
 
 class ReplayClock:
-    """Implements Clock: the replayed time, UTC µs, which never goes back."""
+    """A monotonic Clock that follows the replayed events (UTC µs)."""
 
     def __init__(self, now: int) -> None:
         self._now = now
 
     def now(self) -> int:
-        """The current replayed time."""
+        """Returns the current simulated time."""
         return self._now
 
-    def reach(self, moment: int) -> None:
-        """Advances to a time."""
-        self._now = max(self._now, moment)
+    def reach(self, timestamp: int) -> None:
+        """Advances the clock. Timestamps in the past are ignored."""
+        self._now = max(self._now, timestamp)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,28 +73,28 @@ class ReplayStepResult(Result):
 
     @property
     def held(self) -> bool:
-        """Whether every request was answered."""
+        """Whether requests were sent and all of them succeeded."""
         return self.answers.requests > 0 and not self.answers.failures
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """Counts, latency and degradation."""
-        answers, period = self.answers, self.period
+        """Report lines with event and request counts, latency and degradation."""
+        stats, period = self.answers, self.period
         events = ", ".join(f"{count:,} {stream}" for stream, count in self.events.items())
-        share = answers.undegraded / max(1, answers.requests - answers.failures)
+        fraction = stats.undegraded / max(1, stats.requests - stats.failures)
         return (
             f"{format_local_time(period.start)} to {format_local_time(period.end)}: {events}",
-            f"{answers.requests:,} predictions at departure, {answers.failures} failed, "
-            f"p50 {answers.p50_ms:.1f} ms, p95 {answers.p95_ms:.1f} ms over HTTP",
-            f"{share:.1%} of the answers were not degraded",
-            *answers.problems,
+            f"{stats.requests:,} predictions at departure, {stats.failures} failed, "
+            f"p50 {stats.p50_ms:.1f} ms, p95 {stats.p95_ms:.1f} ms over HTTP",
+            f"{fraction:.1%} of the answers were not degraded",
+            *stats.problems,
         )
 
 
 def period_after(logs: Logs, days: int) -> Period:
     """Returns the period after the last logged event, since streams cannot be rewound.
 
-    Raises BadInput at the end of the year.
+    Raises BadInput if the whole year has already been replayed.
     """
     start = NOVEMBER
     for log in logs.values():
@@ -111,10 +111,13 @@ def period_after(logs: Logs, days: int) -> Period:
 
 @contextmanager
 def _open_logs(platform: Platform, clock: ReplayClock) -> Iterator[dict[str, EventLog]]:
-    """The logs of the example's streams, on the replayed time."""
-    library, then = platform.library(), replace(platform, clock=clock)
+    """Opens the example's event logs with the replay clock."""
+    library, replay_platform = platform.library(), replace(platform, clock=clock)
     sources = [library.source(name) for name in STREAMS]
-    logs = {s.stream or s.name: then.event_log(s.stream or s.name, s.partitions) for s in sources}
+    logs = {
+        s.stream or s.name: replay_platform.event_log(s.stream or s.name, s.partitions)
+        for s in sources
+    }
     try:
         yield logs
     finally:
@@ -125,21 +128,21 @@ def _open_logs(platform: Platform, clock: ReplayClock) -> Iterator[dict[str, Eve
 
 
 def next_period(stage: DemoContext) -> Period:
-    """The period that this run replays."""
+    """Returns the next period to replay."""
     with _open_logs(stage.platform, ReplayClock(NOVEMBER)) as logs:
         return period_after(logs, stage.days)
 
 
-def first_requests(stage: DemoContext, period: Period, count: int, moment: int) -> list[Body]:
-    """The first requests of a period, all moved to one time (UTC µs)."""
+def first_requests(stage: DemoContext, period: Period, count: int, timestamp: int) -> list[Body]:
+    """Returns a period's first ``count`` requests, all with the given timestamp (UTC µs)."""
     requests = (turn.request for turn in _turns(stage, period))
     bodies = (request.body() for request in requests if request is not None)
-    moved: list[Body] = [
-        {**body, "at": format_time(moment)} for body in itertools.islice(bodies, count)
+    payloads: list[Body] = [
+        {**body, "at": format_time(timestamp)} for body in itertools.islice(bodies, count)
     ]
-    if not moved:
+    if not payloads:
         raise BadInput("no flight departs in this period", "Replay more days with --days.")
-    return moved
+    return payloads
 
 
 def replay(stage: DemoContext, period: Period) -> ReplayStepResult:
@@ -155,7 +158,7 @@ def _turns(stage: DemoContext, period: Period) -> Iterator[Turn]:
 
 
 def play(
-    story: Iterable[Turn],
+    replay_turns: Iterable[Turn],
     logs: Logs,
     clock: ReplayClock,
     period: Period,
@@ -164,32 +167,32 @@ def play(
     advance: ProgressCallback,
 ) -> ReplayStepResult:
     """Replays each turn: appends its events, waits for the workers, then sends its request."""
-    before = {name: log.end(0) for name, log in logs.items()}
+    offsets = {name: log.end(0) for name, log in logs.items()}
     responses: list[TimedResponse] = []
-    for turn in story:
+    for turn in replay_turns:
         append(turn.events, logs, clock)
-        moment = turn.request.at if turn.request else period.end
-        clock.reach(moment)
-        catch_up({name: log.end(0) for name, log in logs.items()}, moment)
+        timestamp = turn.request.at if turn.request else period.end
+        clock.reach(timestamp)
+        catch_up({name: log.end(0) for name, log in logs.items()}, timestamp)
         if turn.request is not None:
             responses.append(predict(turn.request.body()))
-            elapsed, hours = ((end - period.start) // HOUR for end in (moment, period.end))
-            advance(f"replay: {format_local_time(moment)}", elapsed, hours)
-    events = {name: log.end(0) - before[name] for name, log in logs.items()}
+            elapsed, hours = ((end - period.start) // HOUR for end in (timestamp, period.end))
+            advance(f"replay: {format_local_time(timestamp)}", elapsed, hours)
+    events = {name: log.end(0) - offsets[name] for name, log in logs.items()}
     return ReplayStepResult(period, events, tally(responses))
 
 
 def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
-    """Appends events in the order in which they became known, each at that time."""
-    for (moment, stream), group in itertools.groupby(events, lambda e: (e.at, e.stream)):
-        clock.reach(moment)
+    """Appends events in arrival order, advancing the clock to each arrival time."""
+    for (timestamp, stream), group in itertools.groupby(events, lambda e: (e.at, e.stream)):
+        clock.reach(timestamp)
         logs[stream].append(0, [event.row for event in group])
 
 
 def _workers(stage: DemoContext, logs: Logs) -> CatchUp:
-    """Returns a function that waits for the workers of the logs' streams.
+    """Returns a function that waits for the stream workers to catch up.
 
-    Each has one partition. Raises Unavailable if a worker does not run, or takes too long.
+    Assumes one partition per stream. Raises Unavailable if a worker is not running or times out.
     """
     ray = connect(stage.cluster())
     from ray.exceptions import GetTimeoutError

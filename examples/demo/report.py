@@ -1,4 +1,4 @@
-"""The report of a demo: the result and duration of each step."""
+"""Formats the demo report, which lists each step's result and duration."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from tondo.app.errors import TondoError
 
 
 class Result:
-    """The result of a step: a dataclass with JSON-able fields."""
+    """Base class for step results, which are dataclasses with JSON-serializable fields."""
 
     __slots__ = ()
 
     @property
     def held(self) -> bool:
-        """Whether the step succeeded; some can only fail with an error."""
+        """Whether the step succeeded. By default, a step fails only by raising an error."""
         return True
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The result as text."""
+        """The lines to show for this step in the report."""
         raise NotImplementedError
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One finished step; ``data`` has its numbers, ``seconds`` its duration."""
+    """A completed demo step, with its outcome, report lines, duration and raw data."""
 
     name: str
     held: bool
@@ -45,7 +45,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """All steps; ``peak_bytes`` is the peak memory of all processes together."""
+    """The results of a demo run. ``peak_bytes`` is the combined peak memory of all processes."""
 
     steps: tuple[Step, ...]
     seconds: float
@@ -58,7 +58,7 @@ class Report:
 
     @property
     def verdict(self) -> str:
-        """The last line: the failed steps, the duration and the peak memory."""
+        """A one-line summary with any failed steps, the duration and the peak memory."""
         failures = ", ".join(step.name for step in self.steps if not step.held)
         result = f"these steps failed: {failures}" if failures else "every step succeeded"
         memory = gigabytes(self.peak_bytes)
@@ -87,7 +87,7 @@ def failed_step(name: str, error: Exception, seconds: float) -> Step:
 
 
 def as_markdown(report: Report) -> str:
-    """The report in Markdown."""
+    """Formats the report as Markdown."""
     parts = ["# tondo demo", "", f"{report.verdict[:1].upper()}{report.verdict[1:]}."]
     for number, step in enumerate(report.steps, 1):
         mark = "" if step.held else ", failed"
@@ -97,7 +97,7 @@ def as_markdown(report: Report) -> str:
 
 
 def as_lines(report: Report) -> list[str]:
-    """The report as plain lines."""
+    """Formats the report as lines of plain text."""
     lines = []
     for step in report.steps:
         lines += [step_line(step), *(f"    {line}" for line in step.lines)]
@@ -105,12 +105,12 @@ def as_lines(report: Report) -> list[str]:
 
 
 def step_line(step: Step) -> str:
-    """One step in a line: its result, name and duration."""
+    """Formats a step's status, name and duration as one line."""
     return f"{'ok' if step.held else 'NO':<2}  {step.name:<32}{step.seconds:>7.1f} s"
 
 
 def as_table(report: Report, width: int) -> str:
-    """The report as a table for a terminal with ``width`` columns."""
+    """Formats the report as a terminal table that is ``width`` characters wide."""
     from rich import box
     from rich.console import Console
     from rich.table import Table
@@ -131,11 +131,11 @@ def as_table(report: Report, width: int) -> str:
 def write_report(report: Report, folder: Path) -> tuple[Path, Path]:
     """Writes ``demo.json`` and ``demo.md``; returns their paths."""
     folder.mkdir(parents=True, exist_ok=True)
-    data, page = folder / "demo.json", folder / "demo.md"
-    form = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
-    data.write_bytes(orjson.dumps(report.data(), option=form))
-    page.write_text(as_markdown(report))
-    return data, page
+    json_path, markdown_path = folder / "demo.json", folder / "demo.md"
+    options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
+    json_path.write_bytes(orjson.dumps(report.data(), option=options))
+    markdown_path.write_text(as_markdown(report))
+    return json_path, markdown_path
 
 
 def gigabytes(count: int) -> str:

@@ -37,8 +37,10 @@ SETTINGS = {
     "validate_until": format_time(DECEMBER),
     "baselines": "none",
 }
-"""Trains on data up to October, validates on November and tests on December. The baselines without
-history were measured in the first training."""
+"""Retraining settings: train through October, validate on November and test on December.
+
+Baselines are skipped because the first training run already measured them.
+"""
 ROLLOUT = {
     "shadow": "5s",
     "steps": [25, 100],
@@ -56,7 +58,7 @@ _MAX_COLUMNS, _REQUESTS = 5, 100
 
 @dataclass(frozen=True, slots=True)
 class DriftStepResult(Result):
-    """The result of the monitor, and the decision of each rule with its reason."""
+    """The drift check's result and each retraining rule's decision."""
 
     drift: Mapping[str, Any]
     decisions: Mapping[str, Mapping[str, str]]
@@ -68,7 +70,7 @@ class DriftStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The number of drifted columns, those that drifted most, and the decisions."""
+        """Report lines with the drift summary, the top columns by PSI and rule decisions."""
         drift = self.drift
         window = " to ".join(format_local_time(parse_time(drift[end])) for end in ("from", "until"))
         top = [
@@ -104,19 +106,18 @@ class RetrainStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The result of the retraining, and the answers."""
-        new, answers = self.trained, self.answers
+        """Report lines with the retraining outcome and request statistics."""
+        new, stats = self.trained, self.answers
         outcome = f"no retraining: {self.why}"
         if new is not None:
             state = "is the new champion" if new.promoted else "was not promoted"
             outcome = f"{FAMILY}:{new.version} {state}: {new.why}"
-        versions = ", ".join(f"version {v}: {count:,}" for v, count in answers.versions.items())
+        versions = ", ".join(f"version {v}: {count:,}" for v, count in stats.versions.items())
         return (
             outcome,
-            f"{answers.requests:,} predictions in the meantime, {answers.failures} failed "
-            f"({versions})",
+            f"{stats.requests:,} predictions in the meantime, {stats.failures} failed ({versions})",
             *([f"it took over in stages: {', '.join(self.phases)}"] if self.phases else []),
-            *answers.problems,
+            *stats.problems,
         )
 
 
@@ -130,12 +131,12 @@ def find_drift(stage: DemoContext) -> DriftStepResult:
     )
 
 
-def retrain(stage: DemoContext, drifted: DriftStepResult, period: Period) -> RetrainStepResult:
+def retrain(stage: DemoContext, drift: DriftStepResult, period: Period) -> RetrainStepResult:
     """Retrains if a rule triggered, while requests continue in the background."""
     requests = first_requests(stage, period, _REQUESTS, period.end)
     events_before = _set_rollout(stage)
-    reasons = {name: decision["why"] for name, decision in drifted.decisions.items()}
-    rules = [name for name, of in drifted.decisions.items() if of["kind"] == Retrain.__name__]
+    reasons = {name: decision["why"] for name, decision in drift.decisions.items()}
+    rules = [name for name, of in drift.decisions.items() if of["kind"] == Retrain.__name__]
     new = None
     with open_model(stage.platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, requests).start()
@@ -147,7 +148,7 @@ def retrain(stage: DemoContext, drifted: DriftStepResult, period: Period) -> Ret
             champion = wait_until_served(stage)
             traffic.wait_for(champion)
         finally:
-            answers = traffic.stop()
+            stats = traffic.stop()
     with stage.platform.catalog() as catalog:
         events = catalog.events("Deployment", DEPLOYMENT)[events_before:]
     return RetrainStepResult(
@@ -156,13 +157,13 @@ def retrain(stage: DemoContext, drifted: DriftStepResult, period: Period) -> Ret
         else "; ".join(reasons.values()) or "no rule uses this monitor",
         trained=new,
         champion=champion,
-        answers=answers,
+        answers=stats,
         phases=tuple(event.data["to"] for event in events if event.action == "phase"),
     )
 
 
 def _set_rollout(stage: DemoContext) -> int:
-    """Gives the deployment a rollout; returns the number of its events so far."""
+    """Configures a staged rollout and returns the deployment's current event count."""
     with stage.platform.catalog() as catalog:
         deployment = catalog.get("Deployment", DEPLOYMENT).resource
         events = len(catalog.events("Deployment", DEPLOYMENT))

@@ -26,7 +26,7 @@ _EPOCH = datetime.fromisoformat("1970-01-01T00:00:00+00:00")
 
 @dataclass(frozen=True, slots=True)
 class Period:
-    """A replayed period in UTC µs; the end is not included."""
+    """A replay interval [start, end), in UTC µs."""
 
     start: int
     end: int
@@ -46,31 +46,31 @@ class DemoContext:
         return self.platform.home.root / "sources"
 
     def cluster(self) -> Cluster:
-        """The cluster, which must be up. Raises Unavailable."""
+        """Returns the running cluster. Raises Unavailable if it is down."""
         cluster = self.platform.cluster()
         if cluster is None:
             raise Unavailable("the platform went down during the demo", "Run tondo status.")
         return cluster
 
     def champion(self) -> int | None:
-        """The version number of the champion, if there is one."""
+        """Returns the champion's version number, or None if no champion is set."""
         with self.platform.gallery() as gallery:
             return aliases_of(gallery.history(FAMILY)).get(CHAMPION)
 
 
-def micros(moment: datetime) -> int:
+def micros(timestamp: datetime) -> int:
     """Converts a timezone-aware datetime to UTC microseconds."""
-    return (moment - _EPOCH) // timedelta(microseconds=1)
+    return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
-def in_new_york(moment: int) -> datetime:
-    """UTC µs as New York time."""
-    return (_EPOCH + timedelta(microseconds=moment)).astimezone(_NEW_YORK)
+def in_new_york(timestamp: int) -> datetime:
+    """Converts UTC microseconds to a datetime in the New York time zone."""
+    return (_EPOCH + timedelta(microseconds=timestamp)).astimezone(_NEW_YORK)
 
 
-def format_local_time(moment: int) -> str:
+def format_local_time(timestamp: int) -> str:
     """Formats UTC microseconds as New York local time."""
-    return f"{in_new_york(moment):%-d %B %Y %H:%M}"
+    return f"{in_new_york(timestamp):%-d %B %Y %H:%M}"
 
 
 NOVEMBER, DECEMBER, NEW_YEAR = (

@@ -18,7 +18,7 @@ _GOAL_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class StartStepResult(Result):
-    """The running platform; ``began`` is on the monotonic clock, s."""
+    """The result of starting the platform. ``began`` is a ``time.monotonic()`` value."""
 
     was_running: bool
     seconds: float
@@ -30,7 +30,7 @@ class StartStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The start time, the memory while idle, and the addresses."""
+        """Report lines with the startup time, idle memory and URLs."""
         state = "already running" if self.was_running else f"started in {self.seconds:.1f} s"
         return (
             f"Ray, Serve behind HAProxy and the control plane: {state}",
@@ -41,7 +41,7 @@ class StartStepResult(Result):
 
 @dataclass(frozen=True, slots=True)
 class RestartStepResult(Result):
-    """The seconds from ``up`` to the first prediction, and its version."""
+    """The shutdown time, time to first prediction and model version after a restart."""
 
     down_s: float
     answered_s: float
@@ -50,12 +50,12 @@ class RestartStepResult(Result):
 
     @property
     def held(self) -> bool:
-        """Whether the request was answered."""
+        """Whether the first prediction after the restart succeeded."""
         return not self.problem
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The duration of the restart."""
+        """Report lines with the restart timings, or the error."""
         if self.problem:
             return (f"no answer after the restart: {self.problem}",)
         goal = "within" if self.answered_s <= _GOAL_S else "beyond"
@@ -74,20 +74,20 @@ class StopStepResult(Result):
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The output."""
+        """A report line with the output of ``tondo down``."""
         return (self.message,)
 
 
 def start(stage: DemoContext) -> StartStepResult:
     """Starts the platform as ``tondo up`` does, unless it is already up."""
-    was_running, began = stage.platform.cluster() is not None, time.monotonic()
+    was_running, started_at = stage.platform.cluster() is not None, time.monotonic()
     up(stage.platform, None, stage.advance)
-    seconds, cluster = time.monotonic() - began, stage.cluster()
+    seconds, cluster = time.monotonic() - started_at, stage.cluster()
     processes = processes_of(cluster)
     return StartStepResult(
         was_running=was_running,
         seconds=seconds,
-        began=began,
+        began=started_at,
         idle_bytes=bytes_of(processes),
         processes=len(processes),
         dashboard=cluster.dashboard,
@@ -96,7 +96,7 @@ def start(stage: DemoContext) -> StartStepResult:
 
 
 def restart(stage: DemoContext, period: Period) -> RestartStepResult:
-    """Restarts the platform, which then serves the same model again from its state on disk."""
+    """Restarts the platform and measures the time until the model is served again."""
     started = time.monotonic()
     down(stage.platform, stage.advance)
     stopped = time.monotonic()

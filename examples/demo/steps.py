@@ -1,4 +1,4 @@
-"""The steps of the demo, in order."""
+"""Runs the demo's steps in order."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ StepCallback = Callable[[Step], None]
 
 
 class Ended(Exception):
-    """Raised when a step fails with an error, so that the steps after it cannot run."""
+    """Raised to skip the remaining steps after a step raises an error."""
 
 
 class DemoRunner:
     """Runs steps one after another and records their results."""
 
-    def __init__(self, tell: StepCallback) -> None:
-        self._tell = tell
+    def __init__(self, on_step: StepCallback) -> None:
+        self._tell = on_step
         self.steps: list[Step] = []
 
     def run(self, name: str, work: Callable[[], R]) -> R:
@@ -72,24 +72,24 @@ def run_demo(
     """
     if days < 1:
         raise BadInput(f"cannot replay {days} days", "Replay at least one day.")
-    started, script = time.monotonic(), DemoRunner(tell)
+    started, runner = time.monotonic(), DemoRunner(tell)
     stage = DemoContext(platform, days, advance)
     was_up = platform.cluster() is not None
     with peak_memory(platform.home.cluster) as peak:
         try:
             with suppress(Ended):
-                _run_steps(stage, script, quick, retrains)
+                _run_steps(stage, runner, quick, retrains)
         finally:
             if not was_up:
                 with suppress(Ended):
-                    script.run("platform stopped", lambda: stop(stage))
-    report = Report(tuple(script.steps), time.monotonic() - started, peak.bytes)
+                    runner.run("platform stopped", lambda: stop(stage))
+    report = Report(tuple(runner.steps), time.monotonic() - started, peak.bytes)
     write_report(report, platform.home.reports)
     return report
 
 
-def _run_steps(stage: DemoContext, script: DemoRunner, quick: bool, retrains: bool) -> None:
-    run = script.run
+def _run_steps(stage: DemoContext, runner: DemoRunner, quick: bool, retrains: bool) -> None:
+    run = runner.run
     platform = run("platform started", lambda: start(stage))
     run("definitions applied", lambda: define(stage))
     run("flights ingested", lambda: fill_lake(stage))

@@ -1,4 +1,4 @@
-"""Sends prediction requests over HTTP, singly or steadily in the background, and counts them."""
+"""Sends prediction requests over HTTP and summarizes the responses."""
 
 from __future__ import annotations
 
@@ -49,18 +49,22 @@ class TrafficStats:
     problems: list[str]
 
 
-def tally(answers: Sequence[TimedResponse]) -> TrafficStats:
+def tally(responses: Sequence[TimedResponse]) -> TrafficStats:
     """Summarizes responses as counts and latency percentiles."""
-    good = [answer for answer in answers if not answer.problem]
-    p50, p95 = np.percentile([answer.ms for answer in good], [50, 95]) if good else (0.0, 0.0)
-    problems = Counter(answer.problem for answer in answers if answer.problem)
+    successes = [response for response in responses if not response.problem]
+    p50, p95 = (
+        np.percentile([response.ms for response in successes], [50, 95])
+        if successes
+        else (0.0, 0.0)
+    )
+    problems = Counter(response.problem for response in responses if response.problem)
     return TrafficStats(
-        requests=len(answers),
-        failures=len(answers) - len(good),
-        undegraded=sum(answer.level == 0 for answer in good),
+        requests=len(responses),
+        failures=len(responses) - len(successes),
+        undegraded=sum(response.level == 0 for response in successes),
         p50_ms=float(p50),
         p95_ms=float(p95),
-        versions=dict(sorted(Counter(str(answer.version) for answer in good).items())),
+        versions=dict(sorted(Counter(str(response.version) for response in successes).items())),
         problems=[f"{problem} ({count} times)" for problem, count in problems.most_common(3)],
     )
 
@@ -95,7 +99,7 @@ def parse_response(status: int, content: bytes, ms: float) -> TimedResponse:
 
 
 class BackgroundTraffic:
-    """Sends requests in a thread, ``interval_s`` apart, from ``start`` until ``stop``."""
+    """Sends requests from a background thread, pausing ``interval_s`` between them."""
 
     def __init__(self, predict: Predict, bodies: Sequence[Body], interval_s: float = 0.05) -> None:
         self._predict = predict
@@ -120,8 +124,10 @@ class BackgroundTraffic:
         """Waits until ``version`` serves ten consecutive requests or the timeout expires."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and not self._stop.wait(self._interval_s):
-            last = self._answers[-_MIN_CONSECUTIVE:]
-            if len(last) == _MIN_CONSECUTIVE and all(answer.version == version for answer in last):
+            recent = self._answers[-_MIN_CONSECUTIVE:]
+            if len(recent) == _MIN_CONSECUTIVE and all(
+                response.version == version for response in recent
+            ):
                 return
 
     def _run(self) -> None:

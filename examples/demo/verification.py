@@ -16,8 +16,9 @@ from tondo.examples.demo.stage import SERVICE, DemoContext
 class VerifyStepResult(Result):
     """The result of recomputing served features at the stream positions they were read from.
 
-    ``differences_at_q`` counts values that events in flight would have changed: a matter of
-    freshness, not an error. ``gap`` has statistics of the time from position to request, µs.
+    ``differences_at_q`` counts values that in-flight events would have changed. These reflect
+    freshness and are not errors. ``gap`` summarizes the lag between the stream position and the
+    request, in µs.
     """
 
     rows: int
@@ -29,12 +30,12 @@ class VerifyStepResult(Result):
 
     @property
     def held(self) -> bool:
-        """Whether values were compared, and all were equal."""
+        """Whether at least one value was compared and all values matched."""
         return self.values > 0 and self.mismatches == 0
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The counts and the gap."""
+        """Report lines with the mismatch counts and the stream lag."""
         gap = ", ".join(f"{name} {value / 1e3:,.1f} ms" for name, value in self.gap.items())
         return (
             f"{self.values:,} feature values of {self.rows:,} predictions recomputed offline: "

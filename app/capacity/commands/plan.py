@@ -19,13 +19,13 @@ if TYPE_CHECKING:
 
 def capacity(
     predictions_per_s: Annotated[float, typer.Option(min=1, help="Peak predictions per second.")],
-    features: Annotated[int, typer.Option(min=1, help="Features read for each prediction.")] = 28,
+    features: Annotated[int, typer.Option(min=1, help="Features read per prediction.")] = 28,
     views: Annotated[
         int | None,
         typer.Option(min=1, help="Feature views read.  [default: one per six features]"),
     ] = None,
     entities: Annotated[
-        int, typer.Option(min=1, help="Entities with values in each view.")
+        int, typer.Option(min=1, help="Number of entities per feature view.")
     ] = 10_000_000,
     skew: Annotated[
         float, typer.Option(min=0, max=5, help="Zipf exponent of entity popularity.")
@@ -34,7 +34,7 @@ def capacity(
         float | None,
         typer.Option(min=0, max=1, help="Cache hit rate.  [default: computed]"),
     ] = None,
-    models: Annotated[int, typer.Option(min=1, help="Deployed models.")] = 1,
+    models: Annotated[int, typer.Option(min=1, help="Number of deployed models.")] = 1,
     model_bytes: Annotated[
         int, typer.Option(min=1, help="Memory per model; 100 trees take 82 kB.")
     ] = 82_000,
@@ -48,7 +48,7 @@ def capacity(
     event_bytes: Annotated[
         float | None, typer.Option(min=1, help="Size of one event.  [default: a card payment]")
     ] = None,
-    retention: Annotated[str, typer.Option(help="How long events and logs are kept.")] = "30d",
+    retention: Annotated[str, typer.Option(help="Retention period for events and logs.")] = "30d",
     availability: Annotated[
         float, typer.Option(min=0, max=0.999999, help="Availability target, as a fraction.")
     ] = 0.9999,
@@ -57,15 +57,15 @@ def capacity(
     ] = 0.999,
     measured: Annotated[
         Path | None,
-        typer.Option(help="A report of `tondo bench` from your machines.", exists=True),
+        typer.Option(help="A `tondo bench` report from your hardware.", exists=True),
     ] = None,
     prices: Annotated[
-        Path | None, typer.Option(help="A YAML file with your nodes and prices.", exists=True)
+        Path | None, typer.Option(help="A YAML file of node sizes and prices.", exists=True)
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="The same as -o json.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Plan nodes, stores and costs for a load, and show what breaks first."""
+    """Estimate the nodes, storage, costs and bottlenecks for a workload."""
     from tondo.app.capacity.commands.text import lines
     from tondo.app.capacity.service.measured import load_measurements
     from tondo.app.capacity.service.plan import make_plan

@@ -1,4 +1,4 @@
-"""A capacity plan as text."""
+"""Formats a capacity plan for the terminal."""
 
 from __future__ import annotations
 

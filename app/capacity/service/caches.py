@@ -12,12 +12,12 @@ Array = npt.NDArray[np.float64]
 _UNGROUPED_ENTITIES, _GROUPS = 10_000, 2_000
 
 
-def hit_probability(rates: Array, life_s: Any) -> Array:
+def hit_probability(rates: Array, ttl_s: Any) -> Array:
     """Returns the probability that an entity is cached, given its request rate (1/s).
 
-    An entry expires after ``life_s`` and is reloaded by the next read: λT ÷ (1 + λT).
+    An entry expires after ``ttl_s`` and is reloaded by the next read: λT ÷ (1 + λT).
     """
-    expected = rates * life_s
+    expected = rates * ttl_s
     probabilities: Array = expected / (1 + expected)
     return probabilities
 
@@ -47,15 +47,13 @@ class Popularity:
         counts = np.concatenate([np.ones_like(singles), counts])
         return cls(weights / (weights * counts).sum(), counts)
 
-    def hit_rate(self, rate: float, life_s: float) -> float:
+    def hit_rate(self, rate: float, ttl_s: float) -> float:
         """Returns the cache hit rate at ``rate`` requests per second."""
-        return float(
-            (self.counts * self.shares * hit_probability(self.shares * rate, life_s)).sum()
-        )
+        return float((self.counts * self.shares * hit_probability(self.shares * rate, ttl_s)).sum())
 
-    def held(self, rate: float, life_s: float) -> float:
-        """The number of entities in the cache."""
-        return float((self.counts * hit_probability(self.shares * rate, life_s)).sum())
+    def held(self, rate: float, ttl_s: float) -> float:
+        """Returns the expected number of cached entities at ``rate`` requests per second."""
+        return float((self.counts * hit_probability(self.shares * rate, ttl_s)).sum())
 
 
 def _integral(end: Array, exponent: float) -> Array:

@@ -18,7 +18,7 @@ _HINT = "Create a report with tondo bench NAME --json FILE."
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """A measured value, and where it comes from."""
+    """A named benchmark measurement and the report it came from."""
 
     name: str
     value: float
@@ -46,22 +46,22 @@ def load_measurements(file: Path | None = None) -> Measurements:
 
     Raises BadInput if the file is not a ``tondo bench`` report.
     """
-    figures: dict[str, Figure] = {}
+    defaults: dict[str, Figure] = {}
     for report in orjson.loads(_DEFAULTS.read_bytes()):
-        figures |= _figures(report, f"benchmark of {report['date']}")
+        defaults |= _figures(report, f"benchmark of {report['date']}")
     if file is None:
-        return Measurements(figures)
+        return Measurements(defaults)
     overrides: dict[str, Figure] = {}
     for report in _reports(file):
         overrides |= _figures(report, file.name)
-    common = overrides.keys() & figures.keys()
+    common = overrides.keys() & defaults.keys()
     if not common:
-        benches = ", ".join(sorted({name.partition(".")[0] for name in figures}))
+        benchmarks = ", ".join(sorted({name.partition(".")[0] for name in defaults}))
         raise BadInput(
-            f"{file} has no figures that a plan can use",
-            f"Pass a report from one of these benchmarks: {benches}.",
+            f"{file} contains no usable measurements",
+            f"Pass a report from one of these benchmarks: {benchmarks}.",
         )
-    return Measurements(figures | {name: overrides[name] for name in common})
+    return Measurements(defaults | {name: overrides[name] for name in common})
 
 
 def _reports(file: Path) -> list[Mapping[str, Any]]:

@@ -41,17 +41,17 @@ class Nodes:
 def serving_nodes(
     load: Workload,
     replicas: Replicas,
-    measured: Measurements,
+    benchmarks: Measurements,
     prices: Prices,
     object_store_bytes: int,
 ) -> Nodes:
     """Sizes serving nodes: a core per replica or worker, plus one for HAProxy and Ray."""
-    node, workers = prices.nodes["serving"], _stream_workers(load, measured)
+    node, workers = prices.nodes["serving"], _stream_workers(load, benchmarks)
     processes = replicas.number + workers
-    process_bytes = measured["serving.replica_memory_bytes"]
+    process_bytes = benchmarks["serving.replica_memory_bytes"]
     process_bytes += load.models * load.model_bytes / replicas.number
-    idle_bytes = measured["demo.idle_memory_bytes"] + object_store_bytes
-    proxied_per_s = TARGET_LOAD * 1e6 / measured["serving.haproxy_cpu_us_per_prediction"]
+    idle_bytes = benchmarks["demo.idle_memory_bytes"] + object_store_bytes
+    proxied_per_s = TARGET_LOAD * 1e6 / benchmarks["serving.haproxy_cpu_us_per_prediction"]
     max_processes = {
         "CPU": node.cpus - 1.0,
         "memory": (node.memory_gb * GB - idle_bytes) / process_bytes,
@@ -66,30 +66,30 @@ def serving_nodes(
     return Nodes("serving", number + spare, spare, processes, processes * process_bytes, text)
 
 
-def _stream_workers(load: Workload, measured: Measurements) -> int:
+def _stream_workers(load: Workload, benchmarks: Measurements) -> int:
     """Returns the number of stream workers needed, at one core each."""
     if not load.events_per_s:
         return 0
-    return math.ceil(load.events_per_s / (TARGET_LOAD * measured["stream.events_per_cpu_s_json"]))
+    return math.ceil(load.events_per_s / (TARGET_LOAD * benchmarks["stream.events_per_cpu_s_json"]))
 
 
 def cache_nodes(
     load: Workload,
     replicas: Replicas,
     popularity: Popularity,
-    measured: Measurements,
+    benchmarks: Measurements,
     prices: Prices,
 ) -> Nodes:
     """Sizes the shared Redis cache. It has no spares: losing a node only adds latency."""
     cells = load.views * popularity.held(load.predictions_per_s, SHARED_CACHE_S)
-    size = cells * measured["online-store.redis_cache_5_views_bytes_per_cell"]
+    size = cells * benchmarks["online-store.redis_cache_5_views_bytes_per_cell"]
     cpus = load.predictions_per_s * replicas.reads.cache.server_us / 1e6
     memory = size / (prices.nodes["redis"].memory_gb * GB)
     return _nodes("redis", {"CPU": cpus / TARGET_LOAD, "memory": memory}, cpus, size)
 
 
 def store_nodes(
-    load: Workload, replicas: Replicas, measured: Measurements, prices: Prices
+    load: Workload, replicas: Replicas, benchmarks: Measurements, prices: Prices
 ) -> Nodes:
     """Sizes Cassandra, with enough replicas to meet the availability target.
 
@@ -101,11 +101,11 @@ def store_nodes(
         replication_factor(load.node_availability, load.availability),
     )
     read_us = load.predictions_per_s * replicas.reads.store.server_us * (number // 2 + 1)
-    write_us = load.events_per_s * measured["online-store.cassandra_cell_written_server_cpu_us"]
+    write_us = load.events_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
     cpus = (read_us + write_us * number) / 1e6
-    # The benchmark measured five aggregations; more take more in proportion.
+    # The benchmark measured five aggregations. Scale linearly for larger views.
     scale = max(1.0, load.features / load.views / _AGGREGATIONS)
-    entity_bytes = measured["stream.online_bytes_per_key"] * scale
+    entity_bytes = benchmarks["stream.online_bytes_per_key"] * scale
     size = load.entities * load.views * entity_bytes * _VERSIONS * number
     needed = {"CPU": cpus / TARGET_LOAD / node.cpus, "disk": size / _disk(node)}
     return _nodes("cassandra", needed | {f"{number} copies": number}, cpus, size)
@@ -129,15 +129,15 @@ def _disk(node: NodeType) -> float:
     return _MAX_DISK_UTILIZATION * node.disk_gb * GB
 
 
-def cluster_availability(nodes: int, needed: int, each: float) -> float:
+def cluster_availability(nodes: int, needed: int, uptime: float) -> float:
     """Returns the probability that at least ``needed`` independently failing nodes are up."""
-    if each >= 1:
+    if uptime >= 1:
         return 1.0
-    down, chosen = math.log1p(-each), math.lgamma(nodes + 1)
+    log_downtime, log_factorial = math.log1p(-uptime), math.lgamma(nodes + 1)
     return math.fsum(
         math.exp(
-            chosen - math.lgamma(lost + 1) - math.lgamma(nodes - lost + 1)
-            + lost * down + (nodes - lost) * math.log(each)
+            log_factorial - math.lgamma(lost + 1) - math.lgamma(nodes - lost + 1)
+            + lost * log_downtime + (nodes - lost) * math.log(uptime)
         )
         for lost in range(nodes - needed + 1)
     )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Plans a platform for a load, from measurements, and finds what breaks first."""
+"""Sizes a cluster for a workload using benchmark results, and identifies bottlenecks."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ from tondo.app.capacity.service.workload import Workload
 from tondo.app.installation.settings import ServingSettings, Settings
 
 _RAY_NODES = 2_000
-"""https://github.com/ray-project/ray/blob/master/release/benchmarks/README.md"""
-_SPLIT = "Split the models over several installations."
+"""The largest cluster size that Ray is tested with.
+
+https://github.com/ray-project/ray/blob/master/release/benchmarks/README.md
+"""
+_SPLIT = "Split the models across multiple installations."
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,20 +64,22 @@ class Plan:
         return sum(known_costs) if len(known_costs) == len(costs) else None
 
 
-def make_plan(load: Workload, measured: Measurements, prices: Prices, settings: Settings) -> Plan:
+def make_plan(load: Workload, benchmarks: Measurements, prices: Prices, settings: Settings) -> Plan:
     """Plans capacity for peak load, at no more than 60% utilization."""
     popularity = Popularity.zipf(load.entities, load.exponent)
-    replicas = plan_replicas(load, popularity, measured, settings.serving.model_bytes)
-    serving = serving_nodes(load, replicas, measured, prices, settings.ray.object_store_bytes)
+    replicas = plan_replicas(load, popularity, benchmarks, settings.serving.model_bytes)
+    serving = serving_nodes(load, replicas, benchmarks, prices, settings.ray.object_store_bytes)
     nodes = [
         Nodes("head", 1, 0, 0, 0, "one, without replicas"),
         serving,
-        cache_nodes(load, replicas, popularity, measured, prices),
-        store_nodes(load, replicas, measured, prices),
+        cache_nodes(load, replicas, popularity, benchmarks, prices),
+        store_nodes(load, replicas, benchmarks, prices),
         *([log_nodes(load, prices)] if load.events_per_s else []),
     ]
     cpu_hour = settings.training.cpu_hour_price
-    log_bytes_per_s = load.predictions_per_s * load.log_rate * measured["writers.prediction_bytes"]
+    log_bytes_per_s = (
+        load.predictions_per_s * load.log_rate * benchmarks["writers.prediction_bytes"]
+    )
     storage_bytes = (
         (log_bytes_per_s + load.events_per_s * load.event_bytes) * load.retention_days * DAY_S
     )
@@ -85,8 +90,8 @@ def make_plan(load: Workload, measured: Measurements, prices: Prices, settings: 
         monthly=[prices.monthly(each.kind, each.number, cpu_hour) for each in nodes],
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
-        limits=_limits(load, replicas, serving.number, measured, settings.serving),
-        measured=sorted(measured.used.values(), key=lambda figure: figure.name),
+        limits=_limits(load, replicas, serving.number, benchmarks, settings.serving),
+        measured=sorted(benchmarks.used.values(), key=lambda figure: figure.name),
     )
 
 
@@ -94,19 +99,19 @@ def _limits(
     load: Workload,
     replicas: Replicas,
     nodes: int,
-    measured: Measurements,
+    benchmarks: Measurements,
     settings: ServingSettings,
 ) -> list[Limit]:
     """Returns the bottlenecks, highest utilization first."""
     rate, ports = load.predictions_per_s, settings.last_replica_port - settings.first_replica_port
-    logged = rate * load.log_rate * measured["writers.prediction_cpu_us"] / 1e6
+    logged = rate * load.log_rate * benchmarks["writers.prediction_cpu_us"] / 1e6
     limits = [
         Limit(
             "the prediction writer", logged, "one process commits the log of all replicas",
             f"Set serving.log_rate to {_short(load.log_rate / logged)} or less." if logged else "",
         ),
         Limit(
-            "the event writer", load.events_per_s * measured["writers.event_cpu_us"] / 1e6,
+            "the event writer", load.events_per_s * benchmarks["writers.event_cpu_us"] / 1e6,
             "one process appends all events that are sent over HTTP",
             "Send events to several installations.",
         ),
@@ -121,7 +126,7 @@ def _limits(
         ),
         Limit(
             "HAProxy's health checks",
-            replicas.number * measured["serving.haproxy_cpu_us_per_prediction"] / 1e6,
+            replicas.number * benchmarks["serving.haproxy_cpu_us_per_prediction"] / 1e6,
             "each node checks every replica once a second; a check costs as much as a prediction",
             _SPLIT,
         ),

@@ -1,4 +1,4 @@
-"""The sizes and prices of nodes, from a table that the user can replace."""
+"""Loads node sizes and prices, with optional user overrides."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class NodeType(BaseModel):
 
 
 class Prices(BaseModel):
-    """The nodes by kind, and the price of a gigabyte of object storage for a month."""
+    """Node sizes and prices by kind, plus the object storage price per GB-month."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -48,8 +48,8 @@ class Prices(BaseModel):
         Falls back to the ``cpu_hour`` price if the node type has no price.
         """
         node = self.nodes[kind]
-        hour = node.hour if node.hour is not None else node.cpus * cpu_hour or None
-        return None if hour is None else number * hour * _HOURS_A_MONTH
+        hourly_price = node.hour if node.hour is not None else node.cpus * cpu_hour or None
+        return None if hourly_price is None else number * hourly_price * _HOURS_A_MONTH
 
 
 def load_prices(file: Path | None = None) -> Prices:
@@ -61,8 +61,8 @@ def load_prices(file: Path | None = None) -> Prices:
         if not isinstance(nodes, dict):
             raise BadInput(f"{file}: nodes must be a mapping", _HINT)
         for kind, node in nodes.items():
-            is_part = isinstance(node, dict) and isinstance(defaults.get(kind), dict)
-            defaults[kind] = {**defaults[kind], **node} if is_part else node
+            can_merge = isinstance(node, dict) and isinstance(defaults.get(kind), dict)
+            defaults[kind] = {**defaults[kind], **node} if can_merge else node
         table |= overrides
     try:
         return validate_model(Prices, table)
@@ -78,5 +78,5 @@ def _read(file: Path) -> dict[str, Any]:
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise BadInput(f"{file} is not YAML: {error}", _HINT) from None
     if not isinstance(table, dict):
-        raise BadInput(f"{file} is not a table of prices", _HINT)
+        raise BadInput(f"{file} must contain a YAML mapping", _HINT)
     return table

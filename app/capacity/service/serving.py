@@ -43,7 +43,7 @@ class Reads:
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """A number of replicas, the CPU time that each prediction takes there, and what it reads."""
+    """The required replica count, CPU time per prediction (µs) and resulting read load."""
 
     number: int
     cpu_us: float
@@ -51,7 +51,7 @@ class Replicas:
 
 
 def plan_replicas(
-    load: Workload, popularity: Popularity, measured: Measurements, model_bytes: int
+    load: Workload, popularity: Popularity, benchmarks: Measurements, model_bytes: int
 ) -> Replicas:
     """Finds the fewest replicas that meet the autoscaler's 60% utilization target.
 
@@ -59,9 +59,9 @@ def plan_replicas(
     Each replica has ``model_bytes`` of memory for models.
     """
     min_replicas = max(1, math.ceil(load.models * load.model_bytes / model_bytes))
-    base, number = _prediction_cpu_us(load, measured), min_replicas
+    base, number = _prediction_cpu_us(load, benchmarks), min_replicas
     for _ in range(_MAX_ITERATIONS):
-        reads = plan_reads(load, popularity, measured, number)
+        reads = plan_reads(load, popularity, benchmarks, number)
         cpu_us = base + reads.cache.client_us + reads.store.client_us
         needed = max(min_replicas, math.ceil(load.predictions_per_s * cpu_us / 1e6 / TARGET_LOAD))
         if needed <= number:
@@ -70,21 +70,21 @@ def plan_replicas(
     return Replicas(number, cpu_us, reads)
 
 
-def _prediction_cpu_us(load: Workload, measured: Measurements) -> float:
-    """The CPU time of a prediction whose features are in the replica's cache.
+def _prediction_cpu_us(load: Workload, benchmarks: Measurements) -> float:
+    """Estimates CPU time per prediction (µs) when all features hit the replica cache.
 
-    With fewer features or views than in the benchmark only the look-up is shorter; with more of
-    them everything takes longer, which is an upper bound.
+    For requests smaller than the benchmark's, only the feature lookup is scaled down. For larger
+    requests, the total is scaled up, which gives an upper bound.
     """
-    whole = measured["serving.replicas_cpu_us_per_prediction"]
-    size = max(load.features / FEATURES, load.views / VIEWS)
-    if size >= 1:
-        return whole * size
-    return whole - measured["serving.steps_us.features"] * (1 - size)
+    total_us = benchmarks["serving.replicas_cpu_us_per_prediction"]
+    scale = max(load.features / FEATURES, load.views / VIEWS)
+    if scale >= 1:
+        return total_us * scale
+    return total_us - benchmarks["serving.steps_us.features"] * (1 - scale)
 
 
 def plan_reads(
-    load: Workload, popularity: Popularity, measured: Measurements, replicas: float
+    load: Workload, popularity: Popularity, benchmarks: Measurements, replicas: float
 ) -> Reads:
     """Estimates shared cache and store reads for the given number of replicas."""
     rate, total_hit_rate = load.predictions_per_s, load.hit_rate
@@ -92,18 +92,20 @@ def plan_reads(
         total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_S)
     local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_S))
     return Reads(
-        cache=_tier("online-store.redis_cache", load.views, 1 - local_hit_rate, measured),
-        store=_tier("online-store.cassandra", load.views, 1 - total_hit_rate, measured),
+        cache=_tier("online-store.redis_cache", load.views, 1 - local_hit_rate, benchmarks),
+        store=_tier("online-store.cassandra", load.views, 1 - total_hit_rate, benchmarks),
     )
 
 
-def _tier(name: str, views: int, missing: float, measured: Measurements) -> Tier:
+def _tier(name: str, views: int, miss_rate: float, benchmarks: Measurements) -> Tier:
     """Estimates a tier's load, assuming independent misses and a linear cost per view."""
-    read_by = 1 - (1 - missing) ** views
+    read_by = 1 - (1 - miss_rate) ** views
 
     def cost(side: str) -> float:
-        few, many = (measured[f"{name}_{size}_{side}_cpu_us"] for size in ("1_view", "5_views"))
-        per_view_us = max(0.0, (many - few) / (_MAX_VIEWS - _MIN_VIEWS))
-        return max(0.0, few - per_view_us) * read_by + per_view_us * views * missing
+        one_view_us, five_views_us = (
+            benchmarks[f"{name}_{size}_{side}_cpu_us"] for size in ("1_view", "5_views")
+        )
+        per_view_us = max(0.0, (five_views_us - one_view_us) / (_MAX_VIEWS - _MIN_VIEWS))
+        return max(0.0, one_view_us - per_view_us) * read_by + per_view_us * views * miss_rate
 
-    return Tier(missing, read_by, cost("client"), cost("server"))
+    return Tier(miss_rate, read_by, cost("client"), cost("server"))

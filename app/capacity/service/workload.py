@@ -1,4 +1,4 @@
-"""The load to plan for."""
+"""The workload description used for capacity planning."""
 
 from __future__ import annotations
 

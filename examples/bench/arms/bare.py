@@ -15,7 +15,7 @@ import uvicorn
 
 
 def bare_app(model: str) -> Any:
-    """Reads ``{"features": [...]}`` with one row or many, and runs the model on them."""
+    """Returns an ASGI app that scores one or more rows posted as ``{"features": [...]}``."""
     options = ort.SessionOptions()
     options.intra_op_num_threads = options.inter_op_num_threads = 1
     session = ort.InferenceSession(model, options, providers=["CPUExecutionProvider"])

@@ -39,7 +39,7 @@ def create_feast_store(folder: Path, columns: list[str]) -> FeatureStore:
 
 
 def main(folder: str, out: str) -> None:
-    """Joins the spine of a folder with its events, and prints the seconds as JSON."""
+    """Joins the spine and events in ``folder`` and prints the elapsed time as JSON."""
     names = pq.read_schema(Path(folder) / "events.parquet").names
     columns = [name for name in names if name.startswith("x")]
     store = create_feast_store(Path(folder), columns)

@@ -1,4 +1,4 @@
-"""The Serve applications of the gateway's benchmark: a raw echo, and our gateway."""
+"""Ray Serve applications for the gateway benchmark: an echo baseline and the gateway."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ class RawEcho:
         FastLane.open(echo)
 
     def __serve_build_asgi_app__(self) -> object:
-        """The application that Serve mounts."""
+        """Returns the ASGI app for Ray Serve to mount."""
         return echo
 
 
 def build(upstream: str, replica: str) -> GatewayApp:
-    """Builds our gateway behind a key, limits, a budget and pattern guardrails.
+    """Builds the gateway with an API key, rate limits, a budget and pattern guardrails.
 
     Serve calls this in the replica's process.
     """
@@ -84,7 +84,10 @@ def _config(upstream: str) -> dict[str, Any]:
 
 @contextmanager
 def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
-    """Runs the echo and our gateway on a separate Ray, one replica each; yields their address."""
+    """Runs the echo app and the gateway on a temporary Ray cluster and yields their base URL.
+
+    Each application has one replica.
+    """
     import ray
     from ray import serve
 

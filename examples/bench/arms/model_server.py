@@ -58,26 +58,26 @@ class ModelConnection(asyncio.Protocol):
         self._buffer += data
         while (end := self._buffer.find(b"\r\n\r\n")) >= 0:
             head = self._buffer[:end].lower()
-            _, words, pace_ms, _ = head.split(b"/", 3)
-            mark = head.find(b"content-length:")
-            length = int(head[mark + 15 :].split(b"\r\n")[0]) if mark >= 0 else 0
+            _, words, interval_ms, _ = head.split(b"/", 3)
+            header_at = head.find(b"content-length:")
+            length = int(head[header_at + 15 :].split(b"\r\n")[0]) if header_at >= 0 else 0
             if len(self._buffer) < end + 4 + length:
                 return
             body = self._buffer[end + 4 : end + 4 + length]
             self._buffer = self._buffer[end + 4 + length :]
             if b'"stream":true' in body or b'"stream": true' in body:
                 self._transport.write(_STREAM_HEAD + _FIRST)
-                pace_s = int(pace_ms) / 1_000
-                self._loop.call_soon(self._words, int(words), pace_s)
+                interval_s = int(interval_ms) / 1_000
+                self._loop.call_soon(self._words, int(words), interval_s)
             else:
                 self._transport.write(_FULL_RESPONSE)
 
-    def _words(self, left: int, pace_s: float) -> None:
+    def _words(self, remaining: int, interval_s: float) -> None:
         if self._transport.is_closing():
             return
         self._transport.write(_WORD)
-        if left > 1:
-            self._loop.call_later(pace_s, self._words, left - 1, pace_s)
+        if remaining > 1:
+            self._loop.call_later(interval_s, self._words, remaining - 1, interval_s)
         else:
             self._transport.write(_LAST)
 

@@ -1,4 +1,4 @@
-"""A complete replica of the installation at TONDO_HOME, on uvicorn without Ray Serve and HAProxy.
+"""Runs a serving replica for TONDO_HOME directly on uvicorn, without Ray Serve or HAProxy.
 
 python -m tondo.examples.bench.arms.replica PORT
 """

@@ -1,4 +1,4 @@
-"""Ray Serve with its defaults: its own proxy, Starlette requests, and XGBoost on given features.
+"""Baseline: XGBoost on Ray Serve with default settings. Requests supply the features.
 
 python -m tondo.examples.bench.arms.stock_serve MODEL.ubj PORT
 """
