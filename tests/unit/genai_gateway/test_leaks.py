@@ -164,7 +164,7 @@ def test_references_are_followed_only_so_often() -> None:
     """They may double with each level: forty of them would take for ever."""
     twice = {f"d{i}": {"allOf": [{"$ref": f"#/$defs/d{i + 1}"}] * 2} for i in range(40)}
     schema = {"$ref": "#/$defs/d0", "$defs": {**twice, "d40": {"type": "integer"}}}
-    with pytest.raises(BadRequest, match="too often"):
+    with pytest.raises(BadRequest, match="too many nested references"):
         SchemaCheck(schema).keeps("1")
     few = SchemaCheck({**schema, "$ref": "#/$defs/d35"})
     assert [few.keeps("1"), few.keeps('"1"')] == [True, False]

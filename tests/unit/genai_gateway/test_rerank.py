@@ -69,4 +69,4 @@ def test_a_provider_without_reranking() -> None:
     """The client hears which schema has none."""
     (got,), asked = exchange(RANKED, "rerank", ASKED, schema="anthropic")
     assert (got.status, asked) == (400, [])
-    assert "cannot rerank" in got.json()["error"]["message"]
+    assert "does not support reranking" in got.json()["error"]["message"]

@@ -94,7 +94,7 @@ def test_injections_are_not_looked_for_in_answers(
     fields = Fields({"steps": [{"step": "injection", "on": sides}]}, "policies.p")
     (step,) = read_policy("p", fields).steps
     assert step.on == scanned
-    assert "the step injection cannot scan answers" in caplog.text
+    assert "the injection step cannot scan responses" in caplog.text
 
 
 def test_a_side_is_written_without_quotes() -> None:

@@ -198,7 +198,9 @@ def test_a_number_that_is_no_code_is_refused(tmp_path: Path, code: float) -> Non
     """A model would take it for another text."""
     whole = {"name": "features", "datatype": "FP32", "shape": [1, 2], "data": [1, code]}
     status, _, answer = serving(tmp_path).ask(INFER, {"inputs": [whole]})
-    assert (status, f"{code:g} is not a code" in answer["detail"]) == (400, True), answer
+    assert (status, f"{code:g} is not a valid category code" in answer["detail"]) == (400, True), (
+        answer
+    )
 
 
 def test_a_model_of_texts_is_sent_the_texts(tmp_path: Path) -> None:

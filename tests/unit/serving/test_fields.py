@@ -70,7 +70,7 @@ def test_a_naive_time_is_refused() -> None:
 @pytest.mark.parametrize("time", ["9999-12-31T23:59:59-12:00", "0001-01-01T00:00:00+14:00"])
 def test_a_time_that_has_no_year_in_utc_is_refused(time: str) -> None:
     """Python could read it, and not write it again."""
-    with pytest.raises(BadInput, match="beyond the years"):
+    with pytest.raises(BadInput, match="within the years"):
         parse_time(time)
 
 

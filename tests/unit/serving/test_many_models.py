@@ -332,4 +332,6 @@ def test_the_log_holds_no_model(crowded: Crowded) -> None:
 def test_a_wrong_name_among_thousands_costs_nothing() -> None:
     """It is not compared with every other one, which would hold up all requests for long."""
     many = [f"team.model_{number}" for number in range(5_000)]
-    assert suggest_names("team.model_5001", many) == "Check the name: 5,000 others are known."
+    assert suggest_names("team.model_5001", many) == (
+        "Check the spelling. There are too many valid names to list (5,000)."
+    )

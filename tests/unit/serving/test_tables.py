@@ -132,7 +132,7 @@ def test_two_columns_of_one_name_are_refused(replica: Any) -> None:
     """Nobody could say which of them is meant, whoever brings the features."""
     table = pa.table([[1.0], [2.0], [9.0]], ["delay", "distance", "delay"])
     status, problem = ask(replica, table, INFER)
-    assert (status, problem["detail"]) == (400, "two columns have the same name")
+    assert (status, problem["detail"]) == (400, "column names must be unique")
 
 
 @given(st.data())

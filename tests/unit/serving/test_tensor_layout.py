@@ -39,9 +39,9 @@ def test_names_win_over_positions(seed):
     [
         ({"columns": ["amount", "city", "height"]}, "the model reads amount, city, age"),
         ({"columns": ["amount", "city", "city"]}, "the model reads"),
-        ({"columns": "amount,city,age"}, "not a list of strings"),
+        ({"columns": "amount,city,age"}, "must be a list of strings"),
         ({"categories": {"age": ["young"]}}, r"categorical columns \(city\)"),
-        ({"categories": {"city": ["Oslo"]}}, "1 is not a code"),
+        ({"categories": {"city": ["Oslo"]}}, "1 is not a valid category code"),
     ],
 )
 def test_a_layout_that_does_not_fit_is_refused(parameters, message):

@@ -219,7 +219,7 @@ def test_a_round_number_at_a_threshold_goes_the_same_way(tmp_path: Path) -> None
 def test_a_file_that_needs_more_than_float32_is_refused(tmp_path: Path) -> None:
     """Seconds since 1970 are rounded to 128 s."""
     model = lightgbm.LGBMRegressor(**TREES, verbose=-1).fit(OWN[["stamp"]], OWN["stamp"] % 100)
-    assert "digits of form__stamp" in refusal(
+    assert "precision for form__stamp" in refusal(
         case_of(model, tmp_path / "m.txt", ["stamp"], "value")
     )
 
@@ -247,7 +247,7 @@ def test_category_names_that_xgboost_cut_off_are_not_guessed(tmp_path: Path) -> 
     towns = pd.Categorical(OWN["town"], [*LEVELS["town"], "Växjö"])
     model = xgboost.XGBClassifier(**TREES, enable_categorical=True)
     model.fit(pd.DataFrame({"town": towns}), LATE)
-    assert "cut off the category names" in refusal(case_of(model, tmp_path / "m.json", ["town"]))
+    assert "truncated the category names" in refusal(case_of(model, tmp_path / "m.json", ["town"]))
 
 
 @pytest.mark.parametrize(
@@ -288,7 +288,7 @@ def test_onnx_tells_the_texts_of_joined_inputs_apart(encoder: Any, tmp_path: Pat
     ("step", "columns", "words"),
     [
         (CountVectorizer(), "town", "must be categories"),
-        (OneHotEncoder(), ["town"], "fails for a category that is new or missing"),
+        (OneHotEncoder(), ["town"], "fails on unknown or missing categories"),
     ],
 )
 def test_onnx_texts_that_cannot_be_served_are_refused(
@@ -309,7 +309,9 @@ def test_onnx_doubles_that_float32_would_change_are_refused(tmp_path: Path) -> N
         OWN[["stamp"]].to_numpy(), OWN["stamp"] % 100
     )
     content = exported(model, [("X", DoubleTensorType([None, 1]))])
-    assert "than float32 has" in refusal(case_of(content, tmp_path / "m.onnx", ["stamp"], "value"))
+    assert "than float32 precision" in refusal(
+        case_of(content, tmp_path / "m.onnx", ["stamp"], "value")
+    )
 
 
 def test_the_hint_suggests_no_order_of_classes() -> None:
@@ -335,7 +337,7 @@ def test_a_one_vs_all_model_is_not_called_damaged(form: str, tmp_path: Path) -> 
     file = tmp_path / ("m.txt" if form == "file" else "m.joblib")
     case = case_of(model.booster_ if form == "booster" else model, file, ["items"], "classes")
     case.rows["y"] = np.arange(len(FAMILY)) % 3
-    with pytest.raises(BadInput, match="objective multiclassova scores each class on its own"):
+    with pytest.raises(BadInput, match="objective multiclassova scores classes independently"):
         imported(case, tmp_path)
 
 

@@ -101,8 +101,8 @@ def test_exactly_the_values_that_numpy_changes_are_refused(dtype: str, via: str)
     [
         ("price", "int64", "", "reads it as int64"),
         ("store", "uint8", "", "has -2"),
-        ("stamp", "int64", "", "more digits than float32"),
-        ("items", "uint8", "-1", "--fill -1 does not fit"),
+        ("stamp", "int64", "", "cannot be represented exactly in float32"),
+        ("items", "uint8", "-1", "--fill -1 is not valid"),
     ],
 )
 def test_the_import_refuses_values_that_would_change(

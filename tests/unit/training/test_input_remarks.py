@@ -96,7 +96,7 @@ def test_unknown_categories_are_reported(tmp_path: Path, suffix: str, prefix: st
 def test_a_single_input_of_another_name_is_reported(tmp_path: Path) -> None:
     """It is refused if that is the name of another feature."""
     remark = remark_of(weighted_sum({"cost": "float32"}), tmp_path / "m.onnx", ["price"])
-    assert "no column cost, so that input gets form__price" in remark
+    assert "no column cost, so form__price is used for that input" in remark
     _, dataset, _ = prepared(case_of(b"", tmp_path / "m.pkl", FIELDS, "value"), tmp_path)
     with pytest.raises(BadInput, match="reads price, but the family's only column is form__items"):
         position_remark(dataset.plan, dataset.columns[:1], "price")

@@ -102,7 +102,7 @@ def test_a_longer_list_is_never_cut() -> None:
     rows = pa.table({"dest__vector": [[1.0, 2.0]]})
     columns = matrix_columns(EMBEDDED, {"v": ref("dest:vector")}, rows)
     longer = [1.0, 2.0, 3.0]
-    message = r"'v' has 3 items, but at most 2 in training"
+    message = r"'v' has 3 items, but the maximum in training was 2"
     with pytest.raises(DamagedData, match=message):
         compile_table(EMBEDDED, columns)(pa.table({"dest__vector": [None, longer]}))
     with pytest.raises(DamagedData, match=message):

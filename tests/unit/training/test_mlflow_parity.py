@@ -88,7 +88,7 @@ def test_floats_do_not_stand_in_for_integers(tmp_path: Path) -> None:
     case.rows["y"] = case.rows["price"] = FAMILY["items"].astype(float)
     _, dataset, options = prepared(case, tmp_path)
     options = replace(options, logged=MlflowSettings(("price",), {"price": "long"}))
-    with pytest.raises(BadInput, match="signature has integers for price"):
+    with pytest.raises(BadInput, match="signature declares price as integers"):
         unpickled_model(case.file, dataset, options)
 
 

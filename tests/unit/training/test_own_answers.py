@@ -131,10 +131,10 @@ def check(predict: Predict) -> None:
 
 
 DEPENDENT: dict[str, tuple[Predict, str]] = {
-    "sorted array": (lambda rows: np.sort(rows.x), "another order"),
-    "reset index": (lambda rows: rows.x.sort_values(ignore_index=True), "another order"),
-    "sorted Polars": (lambda rows: pl.from_pandas(rows).sort("x"), "another order"),
-    "previous row": (lambda rows: rows.x.shift().fillna(0), "another order"),
+    "sorted array": (lambda rows: np.sort(rows.x), "are shuffled"),
+    "reset index": (lambda rows: rows.x.sort_values(ignore_index=True), "are shuffled"),
+    "sorted Polars": (lambda rows: pl.from_pandas(rows).sort("x"), "are shuffled"),
+    "previous row": (lambda rows: rows.x.shift().fillna(0), "are shuffled"),
     "scaled": (lambda rows: rows.x / rows.x.max(), "alone"),
     "ranked": (lambda rows: rows.x.rank(pct=True), "alone"),
     "codes": (lambda rows: (rows.x > 0.5).astype("category").cat.codes, "alone"),

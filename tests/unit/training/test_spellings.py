@@ -62,7 +62,7 @@ def test_the_printed_columns_give_the_answers_of_the_library(
             f"reads {name}, but no tested value" in import_estimator(model, dataset, options).remark
         )
         return
-    with pytest.raises(BadInput, match="another spelling") as refused:
+    with pytest.raises(BadInput, match="a different format") as refused:
         import_estimator(model, dataset, options)
     columns = eval(refused.value.hint.split("columns=")[1], {"col": col, "when": when})
     dataset = make_dataset(replace(context.model, columns=columns), context.frame)

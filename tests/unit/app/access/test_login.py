@@ -211,7 +211,7 @@ def test_a_device_that_is_refused_ends_the_wait(provider: IdentityProvider, refu
         run_device_flow(client, print, SystemClock(), print)
     clock = ManualClock()
     provider.refusals = ["authorization_pending"] * 50
-    with pytest.raises(Unauthorized, match="in time"):
+    with pytest.raises(Unauthorized, match="expired before it was entered"):
         run_device_flow(client, print, clock, lambda seconds: clock.advance(int(seconds) * SECOND))
 
 

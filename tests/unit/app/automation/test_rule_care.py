@@ -265,7 +265,7 @@ def test_a_rule_respects_manual_reverts(action: str, bench: Ruled) -> None:
     assert bench.look()
     assert bench.champion == 1
     assert bench.catalog.get("Deployment", "fraud").resource.spec["version"] == 1
-    assert action != "promote" or "ann took champion back from it" in bench.why("Acted")
+    assert action != "promote" or "ann removed the champion alias" in bench.why("Acted")
 
 
 @pytest.mark.parametrize("action", ["deploy", "promote"])
@@ -300,7 +300,7 @@ def test_an_imported_version_waits_for_a_person(action: str, bench: Ruled) -> No
     lineage = Lineage(run_id="theirs", origin={"version": f"{FAMILY}:9", "held": ""})
     bench.gallery.create(version_of(FAMILY, lineage=lineage))
     bench.look()
-    assert bench.why("Acted").endswith("it was imported, and no gates have compared it here")
+    assert bench.why("Acted").endswith("the version was imported without a gate check")
     assert bench.champion == 1
     assert bench.catalog.get("Deployment", "fraud").resource.spec["version"] == 1
 

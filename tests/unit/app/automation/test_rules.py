@@ -83,7 +83,7 @@ def test_a_rule_serves_no_version_that_was_held(action: str, bench: Ruled) -> No
     bench.restart()
     assert bench.look()
     assert EFFECTS[action](bench) == []
-    assert bench.why("Acted") == f"Refused: {FAMILY}:1: its gates held it: auc 0.5"
+    assert bench.why("Acted") == f"Refused: {FAMILY}:1: the version failed its gates: auc 0.5"
     bench.register(champion=False)
     assert bench.look()
     assert len(EFFECTS[action](bench)) == 1
@@ -251,9 +251,11 @@ def test_what_a_rule_names_should_exist(bench: Ruled, tmp_path: Path) -> None:
     file.write_text("---\n".join(head % each for each in enumerate(specs)))
     found = unknown_references(bench.platform, read_yaml(file.read_text(), str(file)))
     assert [line.removeprefix(f"{file}:") for line in found] == [
-        "9:8: Rule/r1 names ModelFamily/shop.frod, which does not exist. Did you mean shop.fraud?",
-        "14:8: Rule/r2 names ModelFamily/shops.*, which does not exist. Known names: shop.fraud.",
-        "19:8: Rule/r3 names Monitor/shop.*, which does not exist. Known names: none.",
+        "9:8: Rule/r1 references ModelFamily/shop.frod, which does not exist. "
+        "Did you mean shop.fraud?",
+        "14:8: Rule/r2 references ModelFamily/shops.*, which does not exist. "
+        "Known names: shop.fraud.",
+        "19:8: Rule/r3 references Monitor/shop.*, which does not exist. Known names: none.",
         "24:38: Rule/r4: no version has 'acu'. Did you mean auc?",
         "29:38: Rule/r5: 'depth' is not a metric. Known metrics: auc.",
         "29:38: Rule/r5: 'version' is not a metric. Known metrics: auc.",
@@ -348,7 +350,7 @@ def test_rules_hear_of_rollouts_and_alerts(bench: Ruled) -> None:
         f"{FAMILY}:1 became champion",
         f"{FAMILY}:1 is served by Deployment/fraud",
         f"{FAMILY}:2 became champion",
-        f"{FAMILY}:2 has an alert of Deployment/fraud: the error budget is spent",
+        f"{FAMILY}:2 triggered an alert on Deployment/fraud: the error budget is spent",
         f"{FAMILY}:2 was rolled back by Deployment/fraud",
     ]
 

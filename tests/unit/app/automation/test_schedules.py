@@ -80,7 +80,7 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
         ({}, "no trigger: set cron, new_data or upstream"),
         ({"view": "buying", "cron": "0 3 * * *"}, "either family"),
         ({"family": "", "view": "buying"}, "no trigger: set cron"),
-        ({"family": "", "view": "buying", "new_data": True}, "need a family"),
+        ({"family": "", "view": "buying", "new_data": True}, "require family to be set"),
         ({"upstream": [f"{FAMILY}@champion"]}, "upstream of itself"),
     ],
 )

@@ -113,7 +113,7 @@ def test_a_report_replaces_what_it_has(tmp_path: Path) -> None:
         ("{", "not JSON"),
         ("[1]", "not a benchmark report"),
         ('{"name": "serving"}', "not a benchmark report"),
-        ('{"name": "gateway", "values": {"a": 1}}', "no figures that a plan"),
+        ('{"name": "gateway", "values": {"a": 1}}', "no usable measurements"),
     ],
 )
 def test_what_is_no_report_is_refused(tmp_path: Path, text: str, told: str) -> None:

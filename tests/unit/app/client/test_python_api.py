@@ -101,7 +101,7 @@ def test_rows_that_count_twice_are_warned_of(
     assert store.ingest("days", rows[:9])["remarks"] == []
     assert caplog.messages == []
     (remark,) = store.ingest("days", rows)["remarks"]
-    assert remark.startswith("9 of these rows were in lake.days already and now count twice.")
+    assert remark.startswith("9 of these rows were already in lake.days and now count twice.")
     assert caplog.messages == [remark]
 
 

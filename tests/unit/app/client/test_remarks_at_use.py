@@ -92,7 +92,7 @@ def test_a_text_spine_gets_remarks_without_reading_options(tmp_path):
     version, region = remarks(store, tmp_path, spine).splitlines()
     assert "'version' was read as numbers" in version
     assert "'region' has only words such as NA" in region
-    assert "never its label" in remarks(store, tmp_path, label="s:x", inclusive=True)
+    assert "count as features, not labels" in remarks(store, tmp_path, label="s:x", inclusive=True)
 
 
 def test_replacing_facts_says_that_the_past_changes(tmp_path):

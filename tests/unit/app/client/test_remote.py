@@ -244,7 +244,7 @@ def test_the_code_of_a_model_is_sent(
     monkeypatch.setenv("TONDO_TRAINING_SENT_CODE", "off")
     with on_port(build_app(open_platform())) as port:
         closed = python_api.connect(f"http://127.0.0.1:{port}", owner._connection.key)
-        with pytest.raises(TondoError, match="only code that is on its machine"):
+        with pytest.raises(TondoError, match="only runs code stored on its server"):
             closed.train("shop.fraud")
     assert [folder.name for folder in platform.home.training.iterdir()] == [run]
 

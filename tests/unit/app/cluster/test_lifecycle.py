@@ -139,7 +139,7 @@ def test_a_port_taken_on_every_interface_is_not_free() -> None:
         port = server.getsockname()[1]
         assert not is_free(port)
     assert is_free(port)
-    assert describe_port_owner(port) == "a process that this user cannot see"
+    assert describe_port_owner(port) == "an unknown process"
 
 
 def test_every_port_has_a_setting_that_moves_it(platform: Platform) -> None:
@@ -218,9 +218,9 @@ def test_down_does_not_wait_for_a_head_that_dies(
 
     monkeypatch.setattr("tondo.app.cluster.service.down.connect", connect)
     assert down(platform, quiet).splitlines() == [
-        "nothing to do: it had already stopped",
+        "nothing to do: the platform had already stopped",
         "warning: the last requests may be missing from the prediction log",
-        "warning: the last requests may be missing from the counts of tondo slo",
+        "warning: the last requests may be missing from the SLO request counts",
     ]
     assert running_cluster(platform.home.cluster) is None
 

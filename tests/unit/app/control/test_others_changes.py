@@ -145,7 +145,7 @@ def test_an_earlier_spec_comes_back(tondo: Tondo, shop: Path) -> None:
     assert fourth["fields"] == [{"field": "spec.tier", "old": 3, "new": 2}]
     assert "generation 4 by" in tondo("why", "Project/shop").out
     assert "spec.tier: 3 -> 2" in tondo("describe", "Project/shop").out
-    assert "It has generations 1 to 5" in tondo("undo", "Project/shop", "--to", 6).err
+    assert "Valid generations are 1 to 5" in tondo("undo", "Project/shop", "--to", 6).err
     assert "no earlier generation" in tondo("undo", "Deployment/fraud").err
 
 

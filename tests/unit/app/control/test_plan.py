@@ -218,7 +218,7 @@ def test_a_version_that_does_not_exist_is_not_deployed(service: ControlService, 
     service.ask("create_version", {"draft": to_data(draft)})
     assert apply(service, load_path(shop)) == {}
     edit(shop / "deployment.yaml", "11", "2")
-    with pytest.raises(DefinitionError, match="names version 2 of shop") as caught:
+    with pytest.raises(DefinitionError, match="pins version 2 of shop") as caught:
         apply(service, load_path(shop))
     assert "The latest version is 1." in caught.value.hint
     edit(shop / "deployment.yaml", "2", "1")

@@ -40,7 +40,7 @@ EXPECTED = (
     "dry_run is blank, so the rule's actions are executed",
     "alias has no effect without then: promote",
     "its Monitor/extra is not applied",
-    "Monitor/x names ModelFamily/nothing",
+    "Monitor/x references ModelFamily/nothing",
     "Deployment/fraud will receive no requests: Deployment/a also serves as shop.fraud",
     "ModelFamily/shop.slow: the label combines a duration with a number from 'wait'",
     "ModelFamily/shop.slow: x combines a duration with a number from 'spending:count_3h'",
@@ -295,7 +295,7 @@ def test_an_edited_shared_module_is_reported_until_it_is_reloaded(
     store = python_api.open()
     assert store.plan([shop])["warnings"] == []
     os.utime(shop.parent / "lib/shared_limits.py", (1, 1))
-    assert ["earlier code" in each for each in store.plan(shop)["warnings"]] == [True]
+    assert ["old version" in each for each in store.plan(shop)["warnings"]] == [True]
     importlib.reload(sys.modules["shared_limits"])
     assert store.plan(shop)["warnings"] == []
     del sys.modules["shared_limits"]

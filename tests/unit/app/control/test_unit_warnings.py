@@ -245,7 +245,7 @@ def test_right_uses_of_a_duration_are_not_reported() -> None:
     [
         (f.count(f.col("n") > 5), "count().where"),
         (f.count().where(f.col("at").weekday().is_in([6, 7])), "Monday is 0"),
-        (f.last(f.col("k").contains("a|b")), "no pattern"),
+        (f.last(f.col("k").contains("a|b")), "does not support patterns"),
         (f.last(f.col("k") + f"_{f.col('n')}"), "f-strings"),
         (f.last(f.col("n") == float("nan")), "is_null"),
     ],

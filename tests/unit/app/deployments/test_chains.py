@@ -67,7 +67,7 @@ def test_a_chain_has_no_chain_as_its_part() -> None:
     ("parts", "why"),
     [
         ([FRAUD], "at least 2 items"),
-        ([FRAUD, FRAUD], "two parts are called 'fraud'"),
+        ([FRAUD, FRAUD], "duplicate part name 'fraud'"),
         (
             [{**FRAUD, "reads": {"amount": "simple"}}, SIMPLE],
             "'simple', which is not an earlier part",

@@ -345,7 +345,7 @@ def test_a_restarted_plane_continues_a_rollout(rolling: Rollouts) -> None:
 @pytest.mark.parametrize(
     ("rollout", "what"),
     [
-        ({"steps": [25, 5]}, "larger than the one before"),
+        ({"steps": [25, 5]}, "larger than the previous step"),
         ({"steps": [0]}, "greater than 0"),
         ({"abort_if": {"errors": 2}}, "less than or equal to 1"),
         ({"soak": "1h"}, "unknown field"),

@@ -67,5 +67,5 @@ def test_the_predictions_of_a_request_are_known(tmp_path: Path, tondo: Any) -> N
         ("r1", 1),
     ]
     assert "flights.late:1 (champion) predicted 0." in tondo("logs", "--request", "r1").out
-    assert tondo("logs", "--request", "r99").out == "nothing was logged about the request r99\n"
+    assert tondo("logs", "--request", "r99").out == "no log entries found for request r99\n"
     assert tondo("logs", "--since", "soon").code == 2

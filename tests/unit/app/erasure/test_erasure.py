@@ -156,7 +156,15 @@ def test_the_stream_goes_on(erased: Platform, tondo: Tondo, tmp_path: Path) -> N
     assert sum(card == KEY for card in rows["card"].to_pylist()) == 1
 
 
-PLACES = ("spool", "training_sets", "runs", "online", "checkpoints", "tables", "logs")
+PLACES = (
+    "spool",
+    "erase_from_training_sets",
+    "erase_from_runs",
+    "erase_from_online_store",
+    "erase_from_checkpoints",
+    "erase_from_tables",
+    "erase_from_event_logs",
+)
 
 
 def dying(clean: Callable[..., Iterator[Any]]) -> Callable[..., Iterator[Any]]:

@@ -186,7 +186,7 @@ def test_a_longer_key_is_not_a_leftover(platform: Platform, tondo: Tondo, tmp_pa
     (stray / "b.bin").write_text(f"{key}0")
     real, unclear = tondo(*erase(key)).data["left"]
     assert real == "reports/a.parquet: still contains the key"
-    assert (unclear.startswith("reports/b.bin"), "cannot tell" in unclear) == (True, True)
+    assert (unclear.startswith("reports/b.bin"), "may or may not" in unclear) == (True, True)
 
 
 @pytest.mark.parametrize(
@@ -247,7 +247,7 @@ def test_data_files_that_were_sent_for_training_are_named(platform, tondo):
     with_key = [project / name for name, (_, has_key) in SENT_FILES.items() if has_key]
 
     ran = tondo(*erase("c7"))
-    named = [line.partition(" was sent")[0] for line in ran.data["left"]]
+    named = [line.partition(" was uploaded")[0] for line in ran.data["left"]]
     assert ran.code == 1
     assert named == [str(path).replace("=c7", "=<key>") for path in sorted(with_key)]
 

@@ -249,7 +249,7 @@ def test_a_decision_overwrites_nobodys_change(
 
     monkeypatch.setattr("tondo.app.experiments.service.deciding.deployment_of", overtaken)
     decide = ("experiment", "decide", "deeper-trees", "--arm", "deeper", "--reason", "faster")
-    assert "others changed the same resources" in tondo(*decide).err
+    assert "modified after the plan was created" in tondo(*decide).err
     with platform.catalog() as catalog:
         assert catalog.get("Deployment", "fraud").resource.spec["version"] == "3"
         assert catalog.get("Experiment", "deeper-trees").status.phase == RUNNING
@@ -445,8 +445,8 @@ def test_a_part_of_a_model_has_a_report(
         ("arms: [{name: a}, {name: a}]", "two arms have the same name"),
         ("arms: [{name: a, share: 0.8}, {name: b}]", "add up to more than 1"),
         ("arms: [{name: a, shares: 0.8}, {name: b}]", "Did you mean share?"),
-        ("metrics: [{name: revenue, table: lake.payments}]", "set the column"),
-        ("metrics: [{name: revenue, column: amount}]", "set the table"),
+        ("metrics: [{name: revenue, table: lake.payments}]", "column is required"),
+        ("metrics: [{name: revenue, column: amount}]", "table is required"),
         ("start: 2026-12-21T00:00:00", "has no time zone"),
         ("start: 2026-12-21T00:00:00Z\n  stop: 2026-12-20T00:00:00Z", "stop must be later than"),
         ("metrics: [{name: auc}]", "'auc' needs a table"),

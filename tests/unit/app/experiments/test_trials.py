@@ -183,7 +183,7 @@ def test_an_experiment_waits_for_a_version_on_its_way(bench: ControlBench) -> No
     status = ask(bench, "e")
     assert (status.phase, message(status)) == (
         "Waiting",
-        "Deployment/fraud is changing its version",
+        "Deployment/fraud is switching versions",
     )
     bench.world.count = 2
     assert "control: version 3 for 0.25" in message(step(bench, "e"))

@@ -114,7 +114,7 @@ def test_a_private_file_is_whole_or_as_it_was(tmp_path: Path) -> None:
 @pytest.mark.parametrize("only", ["fraud", "models/", "modles/fraud", "/fraud"])
 def test_a_limit_names_a_kind(keys: KeyFile, only: str) -> None:
     """A key that could be used for nothing is not made."""
-    with pytest.raises(BadInput, match="cannot be limited"):
+    with pytest.raises(BadInput, match="invalid key pattern"):
         keys.create("bob", [only])
 
 

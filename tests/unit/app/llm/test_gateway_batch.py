@@ -91,7 +91,7 @@ def test_what_breaks_off_goes_on(tmp_path: Path) -> None:
     with pytest.raises(RuntimeError):
         asked(tmp_path, texts)
     assert not (tmp_path / "out").exists()
-    with pytest.raises(BadInput, match="unfinished batch with other rows or requests"):
+    with pytest.raises(BadInput, match="unfinished batch with different input or options"):
         asked(tmp_path, texts, replace(REQUEST, model="other"))
     first = set(ASKED)
     ASKED.clear()

@@ -73,7 +73,7 @@ def test_a_batch_reads_and_writes_the_lake_once(platform: Platform, version: Mod
     lake = platform.lake()
     create_table(lake, "lake.asked", spine())
     predicted(platform, version, "lake.asked", "lake.answers")
-    with pytest.raises(Conflict, match="already has the predictions of run run-1"):
+    with pytest.raises(Conflict, match="already contains the predictions of run run-1"):
         predicted(platform, version, "lake.asked", "lake.answers")
     assert lake.scan("lake.answers").num_rows == 5
 
@@ -127,7 +127,7 @@ def test_predictions_go_only_to_tables_of_their_project(
         done = predicted(platform, version, "lake.asked", f"lake.{name}", "shop")
         assert done["out"] == ("lake.bob.shop.new" if "." in name else f"lake.shop.{name}")
         assert done["remarks"] == [f"In project shop, lake.{name} is stored as {done['out']}."]
-    with pytest.raises(Conflict, match=r"lake\.shop\.batch already has the predictions"):
+    with pytest.raises(Conflict, match=r"lake\.shop\.batch already contains the predictions"):
         predicted(platform, version, "lake.asked", "lake.batch")
     assert lake.describe("lake.batch").rows == 5
     assert batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"
@@ -149,6 +149,6 @@ def test_a_source_gets_no_predictions_without_its_times(
         source = resource_from_definition(Source(column, table=f"lake.{column}", **about))
         with platform.catalog_writer("a test") as catalog:
             catalog.write([Put(source, 0)])
-        with pytest.raises(BadInput, match=f"'{column}'; {missing} of 5 rows have none"):
+        with pytest.raises(BadInput, match=f"'{column}'; {missing} of 5 rows are missing it"):
             predicted(platform, version, "lake.asked", f"lake.{column}")
         assert f"lake.{column}" not in platform.tables()

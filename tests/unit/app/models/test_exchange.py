@@ -136,8 +136,12 @@ def replaced(name: str, old: str, new: str) -> Callable[[Files], None]:
         (replaced("tondo-version.json", "0.75", "0.95"), DamagedData, ALTERED),
         (replaced(SIGNATURE, "ed25519:[0-9a-f]+", OTHER), DamagedData, ALTERED),
         (replaced(SIGNATURE, ".+", "[]"), DamagedData, ALTERED),
-        (replaced(MANIFEST, "$", " "), DamagedData, f"entry '{MANIFEST}' is not what was signed"),
-        (a_byte_of_the_model, DamagedData, "its package is not the one that was signed"),
+        (
+            replaced(MANIFEST, "$", " "),
+            DamagedData,
+            f"entry '{MANIFEST}' does not match the signed manifest",
+        ),
+        (a_byte_of_the_model, DamagedData, "the package does not match its signed digest"),
     ],
     ids=["unsigned", "lost", "better", "other signer", "nonsense", "longer", "other model"],
 )
@@ -166,7 +170,7 @@ def test_no_file_is_written_outside(source: Platform, tmp_path: Path, name: str)
         archive.writestr(name, b"x")
     folder = tmp_path / "a" / "folder"
     with (
-        pytest.raises(DamagedData, match="is not what was signed"),
+        pytest.raises(DamagedData, match="does not match the signed manifest"),
         bundle.open_bundle(tmp_path / "bad.tondo") as opened,
     ):
         opened.extract(folder)
@@ -226,7 +230,7 @@ def test_a_file_that_is_too_large_is_rejected(
     """Before any of it is unpacked."""
     monkeypatch.setattr(bundle, "MOST_BYTES", 1_000)
     here = open_platform()
-    with pytest.raises(BadInput, match="it contains more than"):
+    with pytest.raises(BadInput, match="the uncompressed size exceeds"):
         import_version(here, FAMILY, file, [installation_public_key(source.home.signing_key)])
 
 
@@ -235,7 +239,7 @@ def test_options_that_make_no_sense_are_refused(tondo: Tondo, file: Path, tmp_pa
     (tmp_path / "model.json").write_text("{}")
     for given, said in (
         (("x.y", file, "--trust", "abc"), "'abc' is not a valid installation key"),
-        ((FAMILY, file, "--promote"), "was evaluated where it was trained"),
+        ((FAMILY, file, "--promote"), "can only be imported unchanged"),
         ((FAMILY, tmp_path / "model.json", "--trust", OTHER), "was not written by"),
     ):
         ran = tondo("models", "import", *given)

@@ -53,7 +53,7 @@ def test_a_mistake_in_a_search_is_told(tondo: Tondo, versions: list[str]) -> Non
     """What cannot be searched for is an error of usage, with a hint."""
     for asked, said in (
         ("acu>1", "Did you mean auc"),
-        ("auc", "is not a condition"),
+        ("auc", "is not a valid condition"),
         ("--after=shop.fraud", "is not a valid page cursor"),
     ):
         ran = tondo("models", "search", asked)

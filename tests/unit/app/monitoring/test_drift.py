@@ -239,7 +239,7 @@ def test_a_monitor_acts_and_remembers(platform: Platform, stormy: DriftResult) -
     with platform.catalog() as catalog:
         (stale,) = catalog.get("Monitor", "watch").status.conditions
     assert stale.message.startswith("no recent events from landings")
-    assert "what loads landings" in stale.operator_message
+    assert "stream workers for landings" in stale.operator_message
 
 
 def test_the_report_is_plain_data(stormy: DriftResult) -> None:

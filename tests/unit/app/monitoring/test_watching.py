@@ -117,7 +117,7 @@ def test_tokens_of_other_records_are_refused(
         with pytest.raises(Conflict, match="another installation"):
             changes_since(platform, token)
     for text in ("", "yesterday", "1.2", mine + "0" * 30, "-1.0-0.0"):
-        with pytest.raises(BadInput, match="is not a token"):
+        with pytest.raises(BadInput, match="is not a valid resume token"):
             changes_since(platform, text)
     with pytest.raises(BadInput, match="at least 1"):
         changes_since(platform, mine, 0)

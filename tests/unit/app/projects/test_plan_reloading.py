@@ -63,11 +63,11 @@ def notes(old: dict[str, Any], new: dict[str, Any], rows: int = 5) -> str:
 @pytest.mark.parametrize(
     ("option", "added", "removed"),
     [
-        ({"event_id": "id"}, "now count only once", "now each of them counts"),
+        ({"event_id": "id"}, "now count only once", "are no longer deduplicated"),
         ({"event_time": "seen"}, "the time in seen", "the time in at"),
         ({"available_at": "seen"}, "count from seen", "from their event time"),
         ({"sequence": "id"}, "times by id", "times by value"),
-        ({"lateness": days(1)}, "1d late no longer count", "too late now count"),
+        ({"lateness": days(1)}, "1d late are now excluded", "as late are now included"),
         ({"before_image": "gone"}, "are subtracted", "count as events"),
         ({"keep": days(9)}, "older than 9d are deleted", "does not restore"),
         ({"table": "lake.t"}, "lake.s no longer count", "lake.t no longer count"),

@@ -190,7 +190,7 @@ def test_an_unknown_reference_is_a_warning(tondo: Any, shop: Path) -> None:
     file.write_text(file.read_text().replace("shop.fraud", "shop.frod"))
     for command in (["plan"], ["diff"], ["apply", "--yes"]):
         said = tondo(*command, shop).out
-        assert f"{file}:4:8: Deployment/fraud names ModelFamily/shop.frod" in said
+        assert f"{file}:4:8: Deployment/fraud references ModelFamily/shop.frod" in said
         assert "Did you mean shop.fraud?" in said
 
 
@@ -251,7 +251,7 @@ def test_a_model_is_found_by_its_family(shop: Path, tmp_path: Path) -> None:
 def test_a_model_file_without_a_model_is_refused(shop: Path) -> None:
     """A model.py that makes no MODEL says what to write."""
     (shop / "models/fraud/model.py").write_text("x = 1\n")
-    with pytest.raises(DefinitionError, match="has no MODEL"):
+    with pytest.raises(DefinitionError, match="does not define MODEL"):
         load_path(shop)
 
 

@@ -38,7 +38,7 @@ SECOND = f"from features import FeatureView, count\nfrom definitions import *\ne
         ("models/fraud/model.py", MODEL.format("SECOND"), "ModelFamily/shop.other"),
         ("models/fraud/model.py", "B = [flights_model(family='shop.b')]", "ModelFamily/shop.b"),
         ("notebook.py", f"%matplotlib inline\n{SECOND}", "not valid Python"),
-        ("calendar.py", SECOND, "Python has a module calendar"),
+        ("calendar.py", SECOND, "calendar is a standard library module"),
         ("definitions.py.txt", SECOND, "FeatureView/extra"),
         ("monitor.yaml.txt", MONITOR, "Monitor/extra"),
         ("monitor.ymal", MONITOR, "Monitor/extra"),
@@ -273,7 +273,7 @@ def test_a_spine_column_that_its_source_lacks_is_named(shop, field):
     model = MODEL.format("MODEL").replace('table="lake.t", label="y"', "payments, **arguments")
     add(shop, "models/a/model.py", f"from definitions import *\n{arguments = }\n{model}")
     (warning,) = load_paths([shop])[2]
-    assert f"{field} has 'amont', which matches no declared column" in warning
+    assert f"{field} references 'amont', which matches no declared column" in warning
 
 
 def test_an_unknown_baseline_is_named(shop):
@@ -281,4 +281,4 @@ def test_an_unknown_baseline_is_named(shop):
     model = MODEL.format("MODEL").replace("split=", "baselines=['frauds'], split=")
     add(shop, "models/a/model.py", model)
     (warning,) = load_paths([shop])[2]
-    assert "baselines has 'frauds'" in warning
+    assert "baseline 'frauds'" in warning

@@ -75,7 +75,7 @@ def test_a_version_is_rebuilt_from_what_it_recorded(tondo: Tondo, model: Path) -
     model.write_text(MODEL)
     lost = tondo("models", "rebuild", "shop.fraud:3")
     assert lost.code != 0
-    assert "its code is gone" in lost.err
+    assert "has changed, and the original code" in lost.err
     shutil.rmtree(store.training_sets)
     assert "its training set" in tondo("models", "rebuild", "shop.fraud:1").err
 
@@ -92,7 +92,7 @@ def test_a_cheaper_variant_becomes_a_version(tondo: Tondo, model: Path) -> None:
     first, second = tondo("models", "list", "-o", "json").data
     assert (first["aliases"], second["aliases"]) == (["champion"], [])
     assert tondo("models", "show", "shop.fraud:2", "-o", "json").data["lineage"]["parents"] == [1]
-    assert "is the same" in tondo("models", "rebuild", "shop.fraud:2").out
+    assert "was reproduced" in tondo("models", "rebuild", "shop.fraud:2").out
 
 
 def test_a_try_on_a_sample_registers_nothing(tondo: Tondo, model: Path) -> None:

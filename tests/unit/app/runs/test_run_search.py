@@ -47,7 +47,7 @@ def test_the_best_runs_come_first(name: str, order: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("condition", "said"), [("acu>1", "no run has 'acu'"), ("auc", "not a condition")]
+    ("condition", "said"), [("acu>1", "unknown run field 'acu'"), ("auc", "not a valid condition")]
 )
 def test_a_mistake_is_not_an_empty_answer(condition: str, said: str) -> None:
     """A misspelt name is an error with a hint."""

@@ -110,5 +110,5 @@ def test_an_archive_of_data_has_no_pickle(tmp_path: Path) -> None:
     with ZipFile(file := tmp_path / "model.mlflow-data", "w") as archive:
         archive.writestr("tondo-signature.json", json.dumps({"file": "m.pkl", "columns": ["a"]}))
         archive.writestr("model", b"")
-    with pytest.raises(DamagedData, match="not only data"), unpack_model(file):
+    with pytest.raises(DamagedData, match="not a data-only format"), unpack_model(file):
         pass

@@ -76,8 +76,8 @@ def test_a_step_apart_gives_what_it_gives_here(stepper: Stepper) -> None:
 @pytest.mark.parametrize(
     ("limit", "what"),
     [
-        (Resources(time_limit=seconds(1) // 10), "took longer than its limit of 100ms"),
-        (Resources(memory=1_000_000), "used more memory than its limit of 0.001 GB"),
+        (Resources(time_limit=seconds(1) // 10), "exceeded its time limit of 100ms"),
+        (Resources(memory=1_000_000), "exceeded its memory limit of 0.001 GB"),
     ],
 )
 def test_a_step_past_its_limit_is_ended(stepper: Stepper, limit: Resources, what: str) -> None:
@@ -95,7 +95,7 @@ def test_a_step_past_its_limit_is_ended(stepper: Stepper, limit: Resources, what
         (Resources(cpus=8, gpus=0.5), "0.5 GPU"),
         (Resources(memory=65 * GB), "65 GB"),
         (Resources(gpus=1, spot=True), "a spot node"),
-        (Resources(cpus=16, spot=False), "no spot node"),
+        (Resources(cpus=16, spot=False), "a non-spot node"),
     ],
 )
 def test_what_no_node_has_is_refused(needed: Resources, what: str) -> None:

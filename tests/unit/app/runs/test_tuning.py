@@ -39,7 +39,7 @@ def test_only_the_best_trial_is_registered(tondo: Tondo, shop: Path, tondo_home:
     assert orjson.loads((folder / "report.json").read_bytes())["search"] == ran.data["search"]
 
     again = tondo("tune", "shop.returns", "--local", "--resume")
-    assert (again.code, "no search for shop.returns was interrupted" in again.err) == (1, True)
+    assert (again.code, "no interrupted search found for shop.returns" in again.err) == (1, True)
 
 
 @pytest.mark.thorough
@@ -50,7 +50,7 @@ def test_a_wrong_search_is_refused_before_the_first_trial(
     for options, what, hint in (
         ("max_dept=2..8", "parameter max_dept", "max_depth"),
         ("subsample=0.5..1.5", "subsample=1.5", "another value"),
-        ("eta=0.1", "no parameters to search", "--set max_depth=2..8"),
+        ("eta=0.1", "no search space is defined", "--set max_depth=2..8"),
         ("eta=0.1..1 --max-cost 5", "no hourly price", "cpu_hour_price"),
         ("eta=0.1..1 --search pbt --trials 3", "several members", "at least 4 trials"),
     ):

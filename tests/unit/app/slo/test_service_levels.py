@@ -125,7 +125,8 @@ def test_the_report_of_an_earlier_server_is_shown(
         for name in ("estimated", "downSeconds", "unobservedSeconds"):
             del row[period][name]
     monkeypatch.setattr(
-        "tondo.app.diagnostics.commands.slo.current_client", lambda: SimpleNamespace(slo=lambda _: [row])
+        "tondo.app.diagnostics.commands.slo.current_client",
+        lambda: SimpleNamespace(slo=lambda _: [row]),
     )
     shown = tondo("slo")
     assert (shown.code, "fraud" in shown.out) == (0, True)

@@ -34,9 +34,9 @@ def test_assumptions_name_columns_tables_and_subjects(draft: Drafter, random: Ra
     readers = {"reader_id": range(90), "age": age, "height": random.normal(size=90)}
     project = draft({"loans": loans(random, reader_id=reader, fee=fee, y=y), "readers": readers})
     columns, tables, label = assumptions(project)
-    assert "rests most on fee. " in columns
+    assert "depends most on fee. " in columns
     assert "values of readers existed" in tables
-    assert "rests most on readers.age" in tables
+    assert "depends most on readers.age" in tables
     assert "the same reader_id recurs" in label
     assert "Check" not in project.said
 
@@ -68,7 +68,7 @@ def test_overlapping_labels_get_a_gap(draft: Drafter, random: Random, horizon: i
     model = runpy.run_path(str(project.folder / "models/y/model.py"))["MODEL"]
     train, validate, test = model.split.bounds().values()
     assert horizon * DAY <= test[0] - validate[1] == validate[0] - train[1] <= 2 * horizon * DAY
-    assert "raise GAP" in assumptions(project)[-1]
+    assert "increase GAP" in assumptions(project)[-1]
 
 
 def test_without_room_for_a_gap_subjects_stay_together(draft: Drafter, random: Random) -> None:

@@ -43,7 +43,7 @@ def test_versions_that_are_one_number_are_named(tmp_path: Path) -> None:
 
 def test_a_file_name_that_no_source_can_have_is_refused(tmp_path: Path) -> None:
     """Nothing is written."""
-    with pytest.raises(BadInput, match="must be ASCII"):
+    with pytest.raises(BadInput, match="only ASCII is allowed"):
         run_init(tmp_path, **{"kjøp 1": make_orders()})
     assert not (tmp_path / "p").exists()
 
@@ -101,7 +101,7 @@ def test_a_row_number_is_no_evidence_of_a_tenant(tmp_path, seed):
         }
     )
     output = run_init(tmp_path, orders=make_orders().assign(channel=channels * 200), visits=visits)
-    assert "only alike" not in output
+    assert "consistent only when" not in output
 
 
 def test_emptied_cells_are_counted_and_keep_the_kind_of_model(tmp_path):
@@ -109,7 +109,7 @@ def test_emptied_cells_are_counted_and_keep_the_kind_of_model(tmp_path):
     orders = make_orders().astype({"amount": str}).replace({"yes": "1", "no": "0"})
     orders.loc[7, "returned"], orders.loc[:4, "amount"] = "0.5", ">250"
     output = run_init(tmp_path, orders=orders)
-    assert "neither 0 nor 1" in output
+    assert "invalid in a 0/1 column" in output
     assert "(5 cells)" in output
     assert "answer=" not in (tmp_path / "p/models/returned/model.py").read_text()
 
@@ -334,7 +334,7 @@ def test_options_that_remove_a_table_or_do_nothing_are_named(tmp_path: Path) -> 
 def test_suppressed_counts_do_not_turn_a_quantity_into_classes(tmp_path: Path) -> None:
     """Statistical offices write <5 for small numbers."""
     counts = [str(n % 40) if n % 40 >= 5 else "<5" for n in range(600)]
-    with pytest.raises(BadInput, match="has numbers, but also '<5'"):
+    with pytest.raises(BadInput, match="mixes numbers with values such as '<5'"):
         run_init(tmp_path, orders=make_orders().assign(returned=counts))
 
 

@@ -166,6 +166,6 @@ def test_other_rows_of_the_same_kind_are_not_joined(
     files, folder = write(tmp_path, tables), tmp_path / "p"
     lines = draft_project(folder, "p", files, "claims.y", format=Format())
     project = Draft(folder, "\n".join(lines))
-    assert project.said.count("it seems to have other rows of the same kind as claims") == 2
+    assert project.said.count("it seems to be another split of claims") == 2
     assert name not in project.definitions
     assert "weight" in project.definitions

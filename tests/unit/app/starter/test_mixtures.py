@@ -121,7 +121,7 @@ def test_a_time_that_the_labels_lack_is_refused(tmp_path: Path, time: str) -> No
     rows = events().rename_axis("order_id")
     rows.pop("y").to_csv(tmp_path / "outcomes.csv")
     rows.to_csv(tmp_path / "orders.csv")
-    with pytest.raises(BadInput, match="Join that column to the file of outcomes"):
+    with pytest.raises(BadInput, match="Add that column to the file for outcomes"):
         draft_project(tmp_path / "p", "p", [tmp_path], "y", format=Format(), time=time)
 
 

@@ -18,7 +18,7 @@ from tondo.features.reading.format import Format
         ("payments", "currency_id", [840, 392], "mix units"),
         ("payments", "paid_in", ["USD", "JPY"], "mix units"),
         ("orders", "uom", ["box", "piece"], "mix units"),
-        ("payments", "kind", ["Debit", "Credit"], "need opposite signs"),
+        ("payments", "kind", ["Debit", "Credit"], "For net sums, negate either"),
         ("payments", "state", ["paid", "voided"], "exclude the 'voided' rows"),
         ("payments", "meter", np.arange(600) ** 1.1, "running total"),
         ("customers", "home", ["Asia/Tokyo", "Europe/Rome"], "seems to be a time zone"),
@@ -36,7 +36,9 @@ def test_a_qualifier_is_named(tmp_path, table, name, values, warning):
     customers = pd.DataFrame({"customer_id": range(1, 60)})
     tables = {"orders": orders, "payments": payments, "customers": customers}
     tables[table][name] = np.resize(values, len(tables[table]))
-    output = run_init(tmp_path, **tables).replace("Check: customers has only today's", "")
+    output = run_init(tmp_path, **tables).replace(
+        "Check: customers has only current values, and these", ""
+    )
     assert warning in output if warning else "Check:" not in output
 
 

@@ -115,10 +115,10 @@ def test_keys_without_common_values_are_reported(
 @pytest.mark.parametrize(
     ("options", "what"),
     [
-        ({"link": "reader_id"}, "does not name two columns"),
+        ({"link": "reader_id"}, "must specify two columns"),
         ({"link": "reader_id=loans.pages"}, "two different tables"),
         ({"link": "lent_at=readers.id"}, "cannot be a key"),
-        ({"key": "y"}, "the column to predict"),
+        ({"key": "y"}, "the target column"),
         ({"key": "raeder_id"}, "column 'raeder_id' not found"),
         ({"time": "pages,"}, "time"),
     ],

@@ -168,7 +168,7 @@ def test_rows_that_were_deleted_after_the_outcome_are_noticed(
     main = loans(random, loan_id=np.arange(ROWS) + 5000)
     kept = main["loan_id"][~(main["y"] & (random.random(ROWS) < 0.4))]
     project = draft({"loans": main, "terms": {"loan_id": kept, "fee": random.random(len(kept))}})
-    assert "rows that it lacks have one value of y" in project.said
+    assert "rows with no match in it have the same y" in project.said
     assert not project.reads("fee")
 
 

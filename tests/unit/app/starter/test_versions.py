@@ -106,7 +106,7 @@ def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
 def test_concurrent_periods_are_reported(tmp_path):
     """Without their ends, as the hint suggests, they are counted."""
     plans = pd.concat([versions(f"2019-{month:02}-17", "2099", month) for month in (2, 3, 9)])
-    assert "while an earlier one holds" in run_init(
+    assert "overlap an earlier version" in run_init(
         tmp_path / "a", orders=make_orders(), plans=plans
     )
     output = run_init(tmp_path / "b", orders=make_orders(), plans=plans.drop(columns="valid_to"))

@@ -33,5 +33,5 @@ def test_every_option_with_one_value_reports_a_second():
 def test_the_command_still_runs(tondo):
     """Scripts may override an earlier option on purpose."""
     result = tondo("sets", "list", "-o", "yaml", "-o", "json")
-    assert "--output is given 2 times" in result.err
+    assert "--output was passed 2 times" in result.err
     assert result.out.lstrip().startswith(("[", "{"))

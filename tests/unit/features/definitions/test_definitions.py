@@ -65,7 +65,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
     "None is always null": (lambda: view(f.count().where(delay == None)), "is_null()"),  # noqa: E711
     "do not support in": (lambda: view(f.count().where("A" in f.col("carrier"))), "contains"),
     "do not support len()": (lambda: view(f.last(len(f.col("carrier")))), "length()"),
-    "do not support loops": (lambda: view(sum(f.ref("few"))), "one value"),
+    "do not support loops": (lambda: view(sum(f.ref("few"))), "Remove the loop"),
     "when() is incomplete": (lambda: view(f.last(f.when(delay > 1).then(1))), "otherwise"),
     "when() has only one of its two": (lambda: f.when(delay > 1, 1.0), "other value"),
     "when() does not accept int": (lambda: view(f.last(f.when(1).then(n).otherwise(2))), "bool"),
@@ -93,7 +93,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
     "v:asked: column 'dely' not found": (lambda: view(f.mean(f.col("dely"))), "delay"),
     # Types.
     "v:asked: > mixes float and time": (lambda: view(f.count().where(at > 1.5)), "seconds"),
-    "v:asked: - mixes int and list": (lambda: view(f.ref("few") - 1), "single values"),
+    "v:asked: - mixes int and list": (lambda: view(f.ref("few") - 1), "Use scalars"),
     "'n' is of type float": (lambda: replace(LANDINGS, sequence="n",
                                              schema={"at": datetime, "n": float}), "int or str"),
     "'delay' is of type float": (lambda: replace(LANDINGS, event_id=("n", "delay")), "int or str"),
@@ -185,7 +185,7 @@ def test_a_request_view_is_tried_on_one_request() -> None:
     assert made.test(given, now) == {"per_hour": 50.0, "number": 7, "filled": 7, "at": now}
     nothing = made.test({**given, "text": "x", "v:hours": None}, now)
     assert nothing == {"per_hour": None, "number": None, "filled": None, "at": now}
-    with pytest.raises(BadInput, match="'v:hours', which the row lacks"):
+    with pytest.raises(BadInput, match="requires 'v:hours' in the row"):
         made.test({"km": 1.0, "text": ""}, now)
 
 

@@ -127,6 +127,6 @@ def test_broken_rules_raise_an_alert(tondo: Tondo, tmp_path: Path) -> None:
     object.__setattr__(later, "clock", type("Later", (), {"now": lambda _: clock})())
     (alert,) = expectation_alerts(later)
     assert (
-        "0 rows arrived in the last day, expected 3 to 9; no row has arrived for more than 2h"
+        "0 rows arrived in the last day, expected 3 to 9; no rows have arrived for more than 2h"
         in alert.text
     )

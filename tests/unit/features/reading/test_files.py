@@ -141,7 +141,7 @@ def test_what_a_text_leaves_out_can_be_told(
             "line 4: invalid byte sequence",
             "Correct",
         ),
-        (CLEAN + "t3,Ada\n", "row 3: 2 fields instead of 6", "in quotes"),
+        (CLEAN + "t3,Ada\n", "row 3: 2 fields instead of 6", "Quote values"),
         (CLEAN.replace("12.5", "free"), "'fee', row 1: 'free' is not float", "a number"),
         (CLEAN.replace("12.5", "#DIV/0!"), "'fee', row 1: '#DIV/0!' is not float", "a number"),
         (

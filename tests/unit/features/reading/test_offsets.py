@@ -25,14 +25,14 @@ def test_every_range_is_refused_or_reported(day):
         if hour < 12:
             assert "look like ranges" in read([text])[1][0]
         else:
-            with pytest.raises(BadInput, match="offset that no time zone has"):
+            with pytest.raises(BadInput, match="has an invalid UTC offset"):
                 read([text])
 
 
 def test_an_hour_after_a_date_is_refused_or_reported():
     """Hourly partitions are often named like this."""
     assert "not as a time of day" in read(["2025-07-01-05"])[1][0]
-    with pytest.raises(BadInput, match="offset that no time zone has"):
+    with pytest.raises(BadInput, match="has an invalid UTC offset"):
         read(["2025-07-01-17"])
 
 

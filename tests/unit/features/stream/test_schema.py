@@ -32,7 +32,7 @@ def test_a_column_of_another_type_is_refused(bench: Bench, name: str, was: str, 
         opened(bench, source).close()
     with (
         Checkpoint(bench.folder / "checkpoint") as checkpoint,
-        pytest.raises(DefinitionError, match=f"has '{name}' as {was}"),
+        pytest.raises(DefinitionError, match=f"stores column '{name}' as {was}"),
     ):
         processor_of(bench, changed, checkpoint)
 

@@ -72,7 +72,7 @@ def test_a_damaged_snapshot_is_passed_over(
     before, last = stored(tmp_path / "shared")
     last.write_bytes(last.read_bytes()[:-1] + b"?")
     assert found(tmp_path / "b", snapshots) == (5, b"5", b"5")
-    assert "cannot use the snapshot at 7" in caplog.text
+    assert "cannot restore the snapshot at offset 7" in caplog.text
     before.unlink()
     assert found(tmp_path / "c", snapshots) == (0, None, None)
 
